@@ -29,7 +29,8 @@ else
     git -C "$root" worktree add -q --detach "$tree" HEAD
 fi
 
-# With the profile and the features of the gate, which has to find the bugs.
+# With the assertions and the features of the gate, which has to find the bugs. Optimized, because it runs once for each patch.
+export CARGO_PROFILE_DEV_OPT_LEVEL=s CARGO_PROFILE_DEV_LTO=off
 build() { (cd "$tree" && CARGO_INCREMENTAL=1 cargo build -q --workspace --bin cairn-sim); }
 simulate() { "$CARGO_TARGET_DIR/debug/cairn-sim" "$@" --jobs "$jobs"; }
 
