@@ -37,7 +37,7 @@ verify:
 
 # The gate and all long runs, before a release or when a larger piece of work is done. It takes hours, and needs root,
 # the whole history, and what the scripts in tests/conformance/ name.
-verify-all: verify semver long-tests
+verify-all: verify semver stress-tests
     CAIRN_COMPARE_SEEDS=0..300 cargo test --workspace --test cluster verbs::like_
     just sim 0..2000 "$(nproc)"
     just mutations
@@ -53,8 +53,16 @@ semver:
     # Without the release type, the step from 0.4 to 0.5 would permit any change.
     cargo semver-checks --package cairn-client --baseline-rev 3906967 --release-type minor
 
-# The tests that are too long for the gate, such as those in tests/chaos/.
+# The tests to run before a commit: the README's second command.
+quick-tests:
+    cargo test --workspace -- --skip long_suite
+
+# The other tests of the gate: most cluster tests, and the simulation's scenarios.
 long-tests:
+    cargo test --workspace long_suite
+
+# The tests that are too long for the gate, such as those in tests/chaos/.
+stress-tests:
     cargo test --workspace -- --ignored --test-threads=2
 
 # Builds the manual as a web site, and checks its links. Needs mdBook and Python.
@@ -119,7 +127,7 @@ explore SECONDS='300' *FLAGS:
     cargo build --workspace --bin cairn --bin cairn-explorer
     "${CARGO_TARGET_DIR:-target}/debug/cairn-explorer" --cairn "${CARGO_TARGET_DIR:-target}/debug/cairn" --seconds {{SECONDS}} {{FLAGS}}
 
-# What CI runs for each change: the README's two commands, format and lints.
+# What CI runs for each change: the README's two commands, the long suite, format and lints.
 ci:
     .ci/run
 
@@ -152,6 +160,7 @@ install-deny:
 # Installs what `verify-all` needs, on Debian 12.
 install-test-tools: install-lints install-deny
     just apt acl attr chromium cpio curl debootstrap default-jdk-headless dpkg-dev e2fsprogs faketime fio fuse3 iproute2 \
+        libnfs-utils nfs-ganesha nfs-ganesha-vfs samba samba-vfs-modules smbclient \
         kmod krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone rsync sqlite3 stress-ng \
         qemu-system-x86 systemd-container xfsprogs xz-utils
     cargo install --locked cargo-deb cargo-nextest cargo-semver-checks fsx pjdfstest

@@ -44,7 +44,7 @@ fn from_environment(name: &str) -> Option<u64> {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn random_faults_lose_nothing_acknowledged_and_the_cluster_heals() {
     if !network::can_run() {
         return;

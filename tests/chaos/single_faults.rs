@@ -44,7 +44,7 @@ impl Longest {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn when_the_leader_dies_writes_go_on_and_open_files_stay_open() {
     if !can_run() {
         return;
@@ -105,7 +105,7 @@ fn when_the_leader_dies_writes_go_on_and_open_files_stay_open() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn an_old_leader_that_is_cut_off_serves_nothing_stale_and_acknowledges_nothing() {
     if !can_run() {
         return;
@@ -201,7 +201,7 @@ fn an_old_leader_that_is_cut_off_serves_nothing_stale_and_acknowledges_nothing()
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_namenode_that_fell_behind_a_snapshot_catches_up_and_counts() {
     if !can_run() {
         return;
@@ -239,7 +239,7 @@ fn a_namenode_that_fell_behind_a_snapshot_catches_up_and_counts() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn the_first_read_after_a_power_cut_sees_everything_that_was_acknowledged() {
     if !can_run() {
         return;
@@ -289,7 +289,7 @@ fn in_the_chain(nodes: &Nodes) -> String {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn when_a_datanode_dies_or_sleeps_in_the_middle_of_a_write_no_program_notices() {
     if !can_run() {
         return;
@@ -339,7 +339,7 @@ fn when_a_datanode_dies_or_sleeps_in_the_middle_of_a_write_no_program_notices() 
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn repair_goes_on_when_a_datanode_that_takes_part_in_it_dies() {
     if !can_run() {
         return;
@@ -389,7 +389,7 @@ fn repair_goes_on_when_a_datanode_that_takes_part_in_it_dies() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn chunks_of_a_killed_mount_are_sealed_and_its_garbage_is_purged() {
     if !can_run() {
         return;
@@ -443,7 +443,7 @@ fn chunks_of_a_killed_mount_are_sealed_and_its_garbage_is_purged() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_mount_waits_for_a_leader_and_then_says_that_there_is_none() {
     if !can_run() {
         return;

@@ -10,7 +10,7 @@ fn used(status: &Value) -> Vec<u64> {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_new_datanode_is_filled_and_nothing_lacks_a_replica_meanwhile() {
     let up = [
         "--namenodes",

@@ -39,7 +39,7 @@ impl Drop for Eager {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_mount_sees_the_changes_of_another_one() {
     let Some(mounts) = TwoMounts::up(LEASE) else { return };
     closed_data_is_read_whole_while_another_mount_polls_the_file(&mounts);

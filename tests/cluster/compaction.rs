@@ -30,7 +30,7 @@ fn used(status: &Value) -> u64 {
 /// Most of a data set is deleted and overwritten while clients read and write, and a datanode and the leader
 /// die. In the end the disks hold little more than the live data, all of it correct.
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn space_comes_back_while_clients_work_and_nodes_die() {
     if !can_mount() {
         return;

@@ -60,7 +60,7 @@ fn wait_for_writes(cluster: &Cluster, address: &str, meanwhile: impl Fn()) {
     wait_for("writes in the history", Duration::from_secs(90), history, has_writes, || cluster.logs());
 }
 
-#[test]
+#[test(smoke)]
 fn the_dashboard_answers_an_administrators_questions() {
     let Some(mut page) = Browser::start() else { return };
     let cluster = Cluster::up(&["--namenodes", "3", "--datanodes", "2", "--chunk-size", "1m"]);
@@ -346,7 +346,7 @@ fn a_large_cluster_fits_on_the_page(page: &mut Browser) {
 }
 
 #[test]
-#[ignore = "long: makes 9,000 files"]
+#[ignore = "stress test: makes 9,000 files"]
 fn a_directory_is_sorted_however_many_answers_it_takes() {
     let Some(mut page) = Browser::start() else { return };
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1"]);

@@ -37,7 +37,7 @@ fn datanode(status: &Value, host: &str) -> Value {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_datanode_leaves_under_load_and_nobody_misses_it() {
     // A datanode counts as drained only when its garbage is purged, too.
     let flags = "--namenodes 1 --datanodes 4 --dead-after 3 --chunk-size 4M --garbage-grace 30";

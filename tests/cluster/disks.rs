@@ -77,7 +77,7 @@ fn datanodes(status: &Value) -> Vec<Value> {
 type Kind<'a> = (&'a str, &'a dyn Fn(&Faults));
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_failing_disk_is_fenced_by_name_and_the_others_go_on() {
     if !can_mount() {
         return;

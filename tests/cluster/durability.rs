@@ -52,7 +52,7 @@ fn a_datanode_killed_in_the_middle_of_a_copy_costs_nothing() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn the_leader_killed_in_the_middle_of_a_copy_costs_nothing() {
     put_under(|cluster| {
         let leader = cluster.leader();
@@ -63,7 +63,7 @@ fn the_leader_killed_in_the_middle_of_a_copy_costs_nothing() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn reading_goes_on_while_a_datanode_and_the_leader_die() {
     let cluster =
         Cluster::up(&["--namenodes", "3", "--datanodes", "4", "--dead-after", "3", "--no-short-circuit"]);

@@ -127,7 +127,7 @@ fn coded_file(cluster: &Cluster) -> (Vec<u8>, Vec<String>) {
     (std::fs::read(file).unwrap(), hosts)
 }
 
-#[test]
+#[test(smoke)]
 fn a_coded_file_is_read_and_synced_while_two_datanodes_are_silent() {
     if !can_mount() {
         return;

@@ -141,7 +141,7 @@ impl Doors {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_cluster_that_is_filled_and_half_emptied_loses_nothing_and_never_gets_stuck() {
     if !can_mount() {
         return;

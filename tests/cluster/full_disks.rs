@@ -78,7 +78,7 @@ fn overwriting_a_file_does_not_fill_the_disks() {
 
 /// Overwrites like a database: no chunk becomes garbage as a whole, but soon all of them are mostly garbage.
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_file_that_is_overwritten_at_random_does_not_fill_the_disks() {
     const BLOCK: usize = 64 << 10;
     const BLOCKS: usize = 96 * MIB / BLOCK;
@@ -110,7 +110,7 @@ fn a_file_that_is_overwritten_at_random_does_not_fill_the_disks() {
 
 /// The free space reported by `df` can be written, and removed data makes room for the next write at once.
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn the_space_that_df_shows_can_be_written_and_a_removal_frees_it_at_once() {
     let shape = ["--datanodes", "3", "--replication", "2", "--capacity", "256M"];
     let Some(small) = Small::up(&shape) else { return };

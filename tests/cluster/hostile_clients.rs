@@ -83,7 +83,7 @@ fn strangers_that_say_odd_things_stop_nobody() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn ten_thousand_idle_connections_stop_nobody() {
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
     let ports = ports(&cluster, 3);

@@ -28,7 +28,7 @@ fn is_elsewhere(cluster: &Cluster, path: &str, address: &str) -> bool {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_leader_whose_disk_hangs_makes_way() {
     if !can_mount() {
         return;

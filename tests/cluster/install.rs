@@ -60,7 +60,7 @@ fn is_whole(status: &Value) -> bool {
         && repair["missing"] == 0
 }
 
-#[test]
+#[test(smoke)]
 fn a_cluster_is_installed_and_kept_up_as_documented_and_a_writer_sees_no_error() {
     if !network::can_run() {
         return;

@@ -21,7 +21,7 @@ use crate::two_mounts::detach;
 const ISOLATED: &str = "CAIRN_TEST_ISOLATED";
 
 /// The first process of a PID namespace. It reaps daemons, and the kernel kills what is left when it exits.
-const INIT: &str = r#"PATH=$PATH:/usr/sbin:/sbin ip link set lo up && "$@"; exit $?"#;
+pub const INIT: &str = r#"PATH=$PATH:/usr/sbin:/sbin ip link set lo up && "$@"; exit $?"#;
 
 /// Number of lines of the first panic that are repeated.
 const PANIC_LINES: usize = 8;
@@ -73,7 +73,7 @@ pub fn run(path: &str, body: fn()) {
     }
 }
 
-/// Waits for the process of a test. There is no timeout in a run of the ignored tests, which are the long ones.
+/// Waits for the process of a test. There is no timeout in a run of the ignored tests, which are the stress tests.
 fn wait_or_kill(mut test: Child) -> ExitStatus {
     let may_be_long = std::env::args().any(|flag| flag == "--ignored" || flag == "--include-ignored");
     let started = Instant::now();
@@ -135,7 +135,7 @@ fn in_namespaces(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-#[test]
+#[test(smoke)]
 fn a_test_has_its_own_process_and_namespaces() {
     assert!(std::env::var_os(ISOLATED).is_some());
     if *HAS_NAMESPACES {

@@ -62,7 +62,7 @@ fn the_examples_of_the_library_do_what_they_say() {
     assert_eq!(health, "1 of 1 datanodes live, 0 chunks lack replicas, 0 are missing");
 }
 
-#[test]
+#[test(smoke)]
 fn programs_written_for_earlier_releases_of_the_library_work() {
     let Some((cluster, address)) = plain_cluster() else { return };
     let runtime = tokio::runtime::Runtime::new().unwrap();

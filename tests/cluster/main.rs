@@ -1,6 +1,6 @@
 //! End-to-end tests: real `cairn` processes on loopback, real files, real kills, content checked by hash.
 
-// Replaces `#[test]` in all modules, so that no test can forget its isolation.
+// Replaces `#[test]` in all modules, so that no test can forget its isolation or its suite.
 #[macro_use]
 extern crate cairn_isolated;
 
@@ -70,6 +70,7 @@ mod rights;
 mod rolling;
 mod s3;
 mod security;
+mod sharing;
 mod short_chains;
 mod short_circuit;
 mod silent_datanode;

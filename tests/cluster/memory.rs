@@ -14,7 +14,7 @@ const BOUND: u64 = 176 << 20;
 const FILES: usize = 1_000;
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_thousand_open_files_take_bounded_memory() {
     let Some((cluster, point)) = mounted() else { return };
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();

@@ -47,7 +47,7 @@ pub fn unmount(cluster: &Cluster, point: &Path) {
     assert!(output.status.success(), "{output:?}");
 }
 
-#[test]
+#[test(smoke)]
 fn a_mount_is_a_file_system() {
     let Some((cluster, point)) = mounted() else { return };
     files_are_written_read_and_cut(&point);
@@ -182,7 +182,7 @@ fn an_unlinked_file_lives_while_open(point: &Path) {
     assert!(!path.exists());
 }
 
-#[test]
+#[test(smoke)]
 fn a_mount_goes_on_through_a_leader_change_and_a_dead_datanode() {
     let Some((cluster, point)) = mounted_for_failover() else { return };
     let path = point.join("log");

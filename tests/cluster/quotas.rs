@@ -62,7 +62,7 @@ fn a_quota_holds_across_commands_leaders_and_restarts() {
     assert_eq!(json(&cluster.ok(&["quota", "ls", "--json"])), json("[]"));
 }
 
-#[test]
+#[test(smoke)]
 fn a_mount_tells_its_programs() {
     let Some((cluster, mount)) = mounted() else { return };
     let team = mount.join("team");

@@ -35,7 +35,7 @@ impl Drop for NewUser {
     }
 }
 
-#[test]
+#[test(smoke)]
 fn the_local_cluster_of_the_readme_stores_files_and_repairs_itself() {
     if !can_mount() {
         return;

@@ -319,7 +319,7 @@ fn check_aging(cluster: &Cluster, point: &Path) {
     wait_for_replicas(cluster, &["/tree/aging/aged"], &["ssd"; 3]);
 }
 
-#[test]
+#[test(smoke)]
 fn the_stored_cluster_of_3906967_opens_whole() {
     if !can_open() {
         return;

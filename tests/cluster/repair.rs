@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::support::{Cluster, digests, make_tree, text};
 
-#[test]
+#[test(smoke)]
 fn a_dead_datanode_is_replaced_and_its_surplus_goes_when_it_returns() {
     let cluster = Cluster::up(&["--datanodes", "4", "--dead-after", "3"]);
     let tree = cluster.scratch("tree");
@@ -33,7 +33,7 @@ fn a_dead_datanode_is_replaced_and_its_surplus_goes_when_it_returns() {
     assert_eq!(digests(&tree), digests(&back));
 }
 
-#[test]
+#[test(smoke)]
 fn a_datanode_that_lost_its_disk_is_filled_again() {
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3", "--dead-after", "3"]);
     let tree = cluster.scratch("tree");
@@ -56,7 +56,7 @@ fn a_datanode_that_lost_its_disk_is_filled_again() {
     assert_eq!(digests(&tree), digests(&back));
 }
 
-#[test]
+#[test(smoke)]
 fn a_damaged_replica_is_never_served_and_is_replaced() {
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "4", "--dead-after", "3"]);
     let tree = cluster.scratch("tree");

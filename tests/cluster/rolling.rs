@@ -89,7 +89,7 @@ pub fn under_load(point: &Path, disturb: impl FnOnce()) {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_rolling_restart_fails_no_operation() {
     let Some((cluster, point)) = mounted_for_failover() else { return };
     let large = cluster.scratch("large");

@@ -146,7 +146,7 @@ fn a_snapshot_stays_what_it_was() {
     assert!(cluster.ok(&["fsck"]).contains("HEALTHY"));
 }
 
-#[test]
+#[test(smoke)]
 fn snapshots_are_made_listed_and_given_up() {
     let cluster = Cluster::for_failover();
     let (one, two) = (cluster.scratch("one"), cluster.scratch("two"));

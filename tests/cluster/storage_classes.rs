@@ -101,7 +101,7 @@ fn under_writer(cluster: &Cluster, tree: &Path, disturb: impl FnOnce()) {
     });
 }
 
-#[test]
+#[test(smoke)]
 fn a_tree_ages_into_stripes_under_a_writer_while_datanodes_and_the_leader_are_killed() {
     let cluster = up(&["--namenodes", "3", "--datanodes", "4", "--compact-after", "1"]);
     let set_age =

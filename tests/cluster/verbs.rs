@@ -50,7 +50,7 @@ fn names(cluster: &Cluster, directory: &str) -> String {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_tree_and_a_large_file_come_back_as_they_were() {
     let cluster = Cluster::up(&["--datanodes", "4"]);
     let tree = cluster.scratch("tree");
@@ -137,7 +137,7 @@ fn the_verbs_do_what_their_names_say() {
     assert!(cluster.fails(&["ls", "/a"]).contains("no such file"));
 }
 
-#[test]
+#[test(smoke)]
 fn pipes_go_in_and_out() {
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
     let mut put = cluster.command(&["put", "-", "/piped"]).stdin(Stdio::piped()).spawn().unwrap();

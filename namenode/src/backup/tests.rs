@@ -79,7 +79,7 @@ fn a_recovery_that_loses_power_is_completed_by_the_next_one() {
 }
 
 #[test]
-#[ignore = "long: a recovery for each operation of the disk"]
+#[ignore = "stress test: a recovery for each operation of the disk"]
 fn a_recovery_that_loses_power_at_any_point_is_completed_by_the_next_one() {
     lose_power_at_every(1);
 }

@@ -79,7 +79,7 @@ fn the_log_stays_for_an_absent_namenode_while_the_others_restart() {
 }
 
 #[test]
-#[ignore = "writes 100 MB of log on each namenode"]
+#[ignore = "stress test: writes 100 MB of log on each namenode"]
 fn damage_in_the_log_for_an_absent_namenode_makes_the_leader_send_its_store() {
     let mut group = group(|config| purge_often(config, 1 << 30));
     let absent = (group.client.leader() + 1) % 3;

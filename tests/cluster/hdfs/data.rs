@@ -114,7 +114,7 @@ fn class(exception: &Exception) -> &str {
     exception.class.rsplit('.').next().unwrap_or_default()
 }
 
-#[test]
+#[test(smoke)]
 fn acknowledged_bytes_are_seen_at_once_and_outlive_the_gateway() {
     let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");

@@ -145,7 +145,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-#[test]
+#[test(smoke)]
 fn webhdfs_writes_in_two_steps_and_reads_ranges() {
     let cluster = cluster();
     let web = Web::start(&cluster, "anna");

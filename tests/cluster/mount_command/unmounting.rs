@@ -21,7 +21,7 @@ use crate::support::{Cluster, Killed, keep_checking, text};
 use crate::two_mounts::wait_until;
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn an_unmount_returns_when_everything_is_committed() {
     if !can_mount() || !nix::unistd::geteuid().is_root() {
         eprintln!("skipped: needs root and /dev/fuse");

@@ -58,7 +58,7 @@ fn an_upload_outlives_a_gateway_a_datanode_and_the_leader() {
     assert!(second.get("/data/k").ok().body == content);
 }
 
-#[test]
+#[test(smoke)]
 fn an_acknowledged_object_is_there_after_its_gateway_is_killed() {
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
     let s3 = S3::numbered(&cluster, 1);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::client::{S3, md5};
 use crate::support::{make_file, text};
 
-#[test]
+#[test(smoke)]
 fn objects_are_files_and_files_are_objects() {
     let (cluster, s3) = S3::up();
     s3.put("/data", b"");

@@ -23,7 +23,7 @@ fn round(top: &Path, number: u64) -> io::Result<()> {
     Ok(())
 }
 
-#[test]
+#[test(smoke)]
 fn programs_notice_none_of_several_kills() {
     if !kernel_resends() {
         return;

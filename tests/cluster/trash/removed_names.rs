@@ -65,13 +65,13 @@ fn remove_and_restore_a_tree(files: usize) {
 }
 
 /// It has more names than one step or page takes.
-#[test]
+#[test(smoke)]
 fn a_tree_is_one_item_and_returns_with_owners_modes_and_acls() {
     remove_and_restore_a_tree(1_200);
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_tree_of_ten_thousand_files_is_restored() {
     remove_and_restore_a_tree(10_000);
 }

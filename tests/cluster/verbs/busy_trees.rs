@@ -24,7 +24,7 @@ fn each_copy_is_a_version_that_existed() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn that_holds_for_200_rounds() {
     sync_while_busy(200);
 }

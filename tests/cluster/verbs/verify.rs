@@ -66,7 +66,7 @@ fn a_bit_a_list_and_a_hard_link_make_a_difference() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn they_are_found_among_100_000_files() {
     differences_are_found_among(100_000);
 }

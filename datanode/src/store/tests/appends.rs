@@ -84,7 +84,7 @@ fn a_replica_says_how_much_of_it_is_on_the_disk() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_log_of_tiny_appends_stays_bounded() {
     let dir = TempDir::new().unwrap();
     let data = bytes(6, 66_000);

@@ -221,7 +221,7 @@ fn a_datanode_whose_only_disk_is_in_fstab_and_not_mounted_creates_nothing() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_disk_that_hangs_does_not_hold_up_the_start() {
     let (hung, good) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     drop(with_chunk(good.path(), 5, b"abc", 3));

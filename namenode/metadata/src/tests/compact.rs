@@ -234,7 +234,7 @@ fn bytes_never_move_to_fewer_replicas_or_past_an_end() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn one_command_moves_a_bounded_number_of_extents_and_says_how_far_it_came() {
     let mut cluster = TestCluster::new();
     let inode = cluster.create("f").unwrap().inode;

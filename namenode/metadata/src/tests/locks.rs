@@ -165,7 +165,7 @@ fn malformed_locks_are_refused() {
 }
 
 #[test]
-#[ignore = "long: `just verify-all` runs it"]
+#[ignore = "stress test: `just verify-all` runs it"]
 fn a_file_has_only_so_many_locks() {
     let mut cluster = TestCluster::new();
     let file = cluster.create("f").unwrap().inode;
