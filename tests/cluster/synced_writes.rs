@@ -104,10 +104,11 @@ fn damage_replicas(mounts: &TwoMounts, datanode: &str) {
 
 #[test]
 fn a_damaged_replica_does_not_outvote_a_late_one() {
-    let Some(mounts) = TwoMounts::for_failover("4") else { return };
+    // A mount sends no append near the end of its lease, so the lease has to outlast the kills on a busy machine.
+    let Some(mounts) = TwoMounts::for_failover("20") else { return };
     let cluster = &mounts.cluster;
     // Without namenodes, the last commit is known to the datanodes only.
-    write_and_die(&mounts, || ["nn1", "nn2", "nn3"].into_iter().for_each(|name| cluster.kill(name)));
+    write_and_die(&mounts, || drop(cluster.cluster_verb(&["kill", "nn1", "nn2", "nn3"])));
     ["dn1", "dn2", "dn3"].into_iter().for_each(|name| cluster.kill(name));
     damage_replicas(&mounts, "dn1");
     cluster.cluster_verb(&["start", "nn1", "nn2", "nn3", "dn1"]);
