@@ -37,7 +37,6 @@ pub fn total(cluster: &Cluster, names: &[&str]) -> usize {
 
 #[test]
 fn a_new_file_needs_no_query_for_its_attributes_and_hides_no_change() {
-    const FILES: usize = 20;
     let Some(mounts) = TwoMounts::up_with("60", "noatime") else { return };
     let queries =
         || total(&mounts.cluster, &["cairn_namenode_query_duration_seconds_count{operation=\"stat\""]);
@@ -50,14 +49,16 @@ fn a_new_file_needs_no_query_for_its_attributes_and_hides_no_change() {
         assert_eq!(file.metadata().unwrap().len(), 7);
         cost
     };
-    // Medians, since leases can lapse on a slow machine.
-    let [without, with] = [false, true].map(|looks| {
-        let mut costs: Vec<usize> =
-            (0..FILES).map(|number| cost(format!("{looks}{number}"), looks)).collect();
-        costs.sort();
-        costs[FILES / 2]
-    });
-    assert!(with <= without, "{with} queries with fstat, {without} without");
+    // The lease on a new file has lapsed if its creation took long, as it does on a busy machine. So one file that is cheap
+    // proves the lease: without it, none would be.
+    let deadline = Instant::now() + TIMEOUT;
+    for number in 0.. {
+        let [without, with] = [false, true].map(|looks| cost(format!("{looks}{number}"), looks));
+        if with == 0 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{with} queries with fstat, {without} without");
+    }
 }
 
 #[test]
