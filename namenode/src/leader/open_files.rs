@@ -30,6 +30,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Time after which a file without names counts towards its quota again. Clients report a close a few seconds late.
 const CHARGE_DELAY: Duration = Duration::from_secs(5);
+/// Time for which requests for its room wait for the close of a file without names: a mount learns of a last close only after the
+/// call has returned. They wait once in [`CLOSE_WAIT_INTERVAL`] for each file.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
+const CLOSE_WAIT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The open files of all sessions. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -50,6 +54,8 @@ struct Table {
     sessions: BTreeMap<u64, BTreeSet<u64>>,
     /// Files that are being deleted, and cannot be opened any more.
     deleting: BTreeSet<u64>,
+    /// Since when the room of each file without names is needed.
+    needed_since: BTreeMap<u64, Instant>,
 }
 
 impl Table {
@@ -69,6 +75,12 @@ impl Table {
         unlinked.retain(|inode| !self.is_open(*inode));
         self.deleting.extend(&unlinked);
         unlinked
+    }
+
+    /// Whether a request that needs the room of a file without names is to wait for its close.
+    fn awaits_close(&mut self, inode: u64, now: Instant) -> bool {
+        self.needed_since.retain(|_, since| now < *since + CLOSE_WAIT_INTERVAL);
+        now < *self.needed_since.entry(inode).or_insert(now) + CLOSE_WAIT
     }
 
     fn is_open(&self, inode: u64) -> bool {
@@ -157,7 +169,7 @@ impl OpenFiles {
     }
 
     /// Ends the revocable sessions that alone keep files without names below a quota that lacks room. Returns whether such a
-    /// file is about to be deleted.
+    /// file may be about to be deleted.
     pub fn free_quota(
         &self,
         view: &dyn View,
@@ -167,6 +179,7 @@ impl OpenFiles {
         let lapsed = sessions.lapsed();
         let mut is_freeing = false;
         for inode in removed_files::charged_to(view, shortage)? {
+            is_freeing |= self.lock().awaits_close(inode, Instant::now());
             let mut holders = removed_files::recorded_openers(view, inode)?;
             for (&session, open) in &self.lock().sessions {
                 // The table forgets an ended session only when its files are deleted.
@@ -276,6 +289,14 @@ mod tests {
         assert!(to_delete(&[1], &[7]).is_empty(), "session 2 may have been opened after the list was read");
         files.lock().forget_ended(&[1], 3);
         assert_eq!(to_delete(&[1], &[7]), [7], "the newest session has ended");
+    }
+
+    #[test]
+    fn requests_for_room_wait_once_for_the_close_of_each_file() {
+        let (mut table, now) = (Table::default(), Instant::now());
+        assert!(table.awaits_close(7, now) && table.awaits_close(7, now + CLOSE_WAIT / 2));
+        assert!(!table.awaits_close(7, now + CLOSE_WAIT) && table.awaits_close(8, now + CLOSE_WAIT));
+        assert!(table.awaits_close(7, now + CLOSE_WAIT_INTERVAL));
     }
 
     #[test]

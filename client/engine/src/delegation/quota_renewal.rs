@@ -96,6 +96,20 @@ impl Namespace {
         }
     }
 
+    /// Asks for a share of bytes that the quota has no room for, so no other client is about to get them. The caller has the turn
+    /// alone, and has just renewed the reservation.
+    pub(crate) async fn ask_despite_pause(
+        &self,
+        reservation: &Reservation,
+        requester: Requester<'_>,
+        bytes: u64,
+    ) -> Result<()> {
+        let least = Share { names: None, bytes };
+        let replaced = self.replace_reservation(reservation, requester, Some(least), None).await;
+        // The write meets the same error at the leader, and reports it.
+        replaced.or_else(|error| if error.code.is_final() { Ok(()) } else { Err(error) })
+    }
+
     /// Has a claim grow to `wanted`, which is `bytes` more. `QuotaExceeded`: there is no room.
     pub(crate) async fn grow_claim(
         &self,

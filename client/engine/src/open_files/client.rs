@@ -121,7 +121,10 @@ impl Client {
             }
         }));
         cairn_host::spawn(tend(Arc::downgrade(&client), Arc::clone(&client.reservations.return_due)));
-        cairn_host::spawn(close_idle_files(Arc::downgrade(&client)));
+        cairn_host::spawn(close_idle_files(
+            Arc::downgrade(&client),
+            Arc::clone(&client.registrations.close_due),
+        ));
         client.namespace.start();
         client
     }
@@ -230,11 +233,15 @@ async fn tend(client: Weak<Client>, return_due: Arc<Notify>) {
     }
 }
 
-/// Tells the namenodes of files that have had no handle for a while.
-async fn close_idle_files(client: Weak<Client>) {
+/// Tells the namenodes of files that have had no handle for a while, and of all without one when that is `due`.
+async fn close_idle_files(client: Weak<Client>, due: Arc<Notify>) {
     loop {
-        tokio::time::sleep(CLOSE_DELAY / 2).await;
+        let is_due = tokio::time::timeout(CLOSE_DELAY / 2, due.notified()).await.is_ok();
         let Some(client) = client.upgrade() else { return };
-        client.registrations.close_idle(&client, CLOSE_DELAY).await;
+        if is_due {
+            client.release_files().await;
+        } else {
+            client.registrations.close_idle(&client, CLOSE_DELAY).await;
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! namenodes of an earlier version, is recorded in the log instead: the namenode counts a session's opens of it,
 //! and an open waits while a close of the same file is in flight, which would otherwise delete the file under the
 //! new handle. Most files are opened again soon, so a file stays registered for a while after its last close, and
-//! closes are sent in batches.
+//! closes are sent in batches. Only a file without names that may count towards a quota is closed at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use cairn_proto::fs::{CloseInodes, Cred, Layout, OpenInode, StatFs, mutation, outcome, query};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::{Mutex as StdMutex, MutexGuard};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::client::Client;
@@ -29,6 +29,7 @@ struct OpenFile {
     holders: usize,
     /// Set while it has handles.
     file: Option<File>,
+    first_held: Instant,
     idle_since: Instant,
     /// Locked while the namenode is called.
     registered: Arc<Mutex<Registration>>,
@@ -79,6 +80,8 @@ impl Registration {
 #[derive(Default)]
 pub(crate) struct Registrations {
     open_files: StdMutex<BTreeMap<u64, OpenFile>>,
+    /// Notified when a close must not wait for [`CLOSE_DELAY`].
+    pub(crate) close_due: Arc<Notify>,
 }
 
 impl Registrations {
@@ -89,8 +92,14 @@ impl Registrations {
     /// Keeps an inode in the table, for one more holder.
     pub(crate) fn hold(self: &Arc<Self>, inode: u64) -> Hold {
         let mut open_files = self.lock();
-        let new =
-            || OpenFile { holders: 0, file: None, idle_since: Instant::now(), registered: Arc::default() };
+        let now = Instant::now();
+        let new = || OpenFile {
+            holders: 0,
+            file: None,
+            first_held: now,
+            idle_since: now,
+            registered: Arc::default(),
+        };
         let file = open_files.entry(inode).or_insert_with(new);
         file.holders += 1;
         Hold { table: Arc::clone(self), inode, registered: Arc::clone(&file.registered) }
@@ -268,9 +277,15 @@ impl Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        if let Some(open) = self.table.lock().get_mut(&self.inode) {
-            (open.holders, open.idle_since) = (open.holders - 1, Instant::now());
-            open.file.take_if(|_| open.holders == 0);
+        let mut open_files = self.table.lock();
+        let Some(open) = open_files.get_mut(&self.inode) else { return };
+        (open.holders, open.idle_since) = (open.holders - 1, Instant::now());
+        let Some(closed) = open.file.take_if(|_| open.holders == 0) else { return };
+        let open_for = open.first_held.elapsed();
+        drop(open_files);
+
+        if closed.may_hold_quota_without_name(open_for) {
+            self.table.close_due.notify_one();
         }
     }
 }

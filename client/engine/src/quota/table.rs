@@ -145,6 +145,11 @@ impl Reservations {
         report
     }
 
+    /// Returns whether this client has met no quota lately.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_quota.lock().is_empty()
+    }
+
     /// Returns the reservation below a directory with a limit.
     pub(crate) fn of(&self, quota: u64) -> Arc<Reservation> {
         let new = || Arc::new(Reservation::new(quota, Arc::clone(&self.return_due)));

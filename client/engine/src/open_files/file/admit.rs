@@ -20,6 +20,7 @@ use crate::data_path::write::{Lane, Promise};
 use crate::delegation::{BufferedFile, NearestQuota, Requester};
 use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
+use crate::open_files::registrations::CLOSE_DELAY;
 use crate::quota::{Need, Report, Reservation};
 use crate::types::backoff::Backoff;
 use crate::write_back::Request;
@@ -97,6 +98,18 @@ impl File {
         }
     }
 
+    /// Returns whether the file has no name, and may count towards a quota after it has been open for so long.
+    pub(crate) fn may_hold_quota_without_name(&self, open_for: Duration) -> bool {
+        if self.attr().nlink > 0 {
+            return false;
+        }
+
+        let is_below_quota = self.inode.state().quota.report().map(|report| report.reservation.is_some());
+        // A file that was only read counts when it stays open, or when this client asks for a share.
+        is_below_quota
+            .unwrap_or_else(|| open_for >= CLOSE_DELAY || !self.inode.client.reservations.is_empty())
+    }
+
     /// Admits a write of `length` bytes at `offset`; `None`: at the end. `buffers`: the caller can buffer them.
     pub(super) async fn admit(&self, offset: Option<u64>, length: u64, buffers: bool) -> Result<Admission> {
         let inode = &self.inode;
@@ -157,7 +170,14 @@ impl File {
             }
             if inode.client.channel.supports_now(LEVEL_0_3).await {
                 let requester = Requester { cred: &self.cred, file: Some(inode.number) };
+                let began = Instant::now();
                 inode.client.namespace.renew_reservation(reservation, requester, Some(need)).await?;
+
+                // The leader has a request for a share wait for removed files that are being closed, but it rejects a commit.
+                let is_paused = reservation.balance().is_paused(need, began);
+                if is_paused && !self.descriptor.writes_pages() && inode.lacks_quota_for(bytes).await {
+                    inode.client.namespace.ask_despite_pause(reservation, requester, bytes).await?;
+                }
             }
 
             // A loss of earlier writes fails this one, and no later one.
@@ -277,6 +297,10 @@ impl Inode {
         while closed.elapsed() < DELETION_DELAY && self.check_room(0, |_| bytes).await.is_err() {
             tokio::time::sleep(backoff.pause()).await;
         }
+    }
+
+    async fn lacks_quota_for(&self, bytes: u64) -> bool {
+        self.check_room(0, |_| bytes).await.is_err_and(|error| error.code == ErrorCode::QuotaExceeded)
     }
 
     pub(super) async fn current_reservation(&self) -> Option<Arc<Reservation>> {

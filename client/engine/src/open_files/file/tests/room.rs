@@ -371,6 +371,47 @@ async fn a_removed_open_file_counts_for_the_next_write_of_its_client() {
 }
 
 #[tokio::test]
+async fn only_the_close_of_a_removed_file_below_a_quota_is_reported_at_once() {
+    let (_group, _datanodes, cluster, _file) = under_quota(100_000).await;
+    let mut handles = Vec::new();
+    for path in ["d/kept", "free", "d/removed"] {
+        let (handle, _) = cluster.create_handle(&root(), ask(path)).await.unwrap();
+        if path != "d/kept" {
+            cluster.unlink(&root(), at(ROOT_INODE, path)).await.unwrap();
+        }
+        handle.write_at(0, vec![1; 1000].into()).await.unwrap();
+        handle.close().await.unwrap();
+        assert_eq!(handle.may_hold_quota_without_name(Duration::ZERO), path == "d/removed", "{path}");
+        handles.push(handle);
+    }
+
+    let _stopped = crate::fake::StoppedClock::new();
+    let closed = tokio::time::Instant::now();
+    drop(handles);
+    while cluster.keeps_files() {
+        // The clock goes on only if the client waits for it.
+        tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(1))).await.unwrap();
+        assert_eq!(closed.elapsed(), Duration::ZERO, "the close waits for a timer");
+    }
+}
+
+#[tokio::test]
+async fn a_write_without_room_asks_for_a_share_during_a_pause() {
+    let (group, _datanodes, _cluster, file) = under_quota(1000).await;
+    file.write_at(0, vec![1; 600].into()).await.unwrap();
+    let reservation = file.inode.state().reservation().cloned().unwrap();
+    assert!(reservation.balance().is_settled(), "no share is that large");
+    let renewals = group.renewals();
+
+    reservation.balance().pause(tokio::time::Instant::now() + Duration::from_secs(3600));
+    file.write_at(600, vec![1; 300].into()).await.unwrap();
+    assert_eq!(group.renewals(), renewals);
+
+    assert_eq!(file.write_at(900, vec![1; 300].into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    assert_eq!(group.renewals(), renewals + 1, "only that request waits for removed files");
+}
+
+#[tokio::test]
 async fn cached_pages_of_a_claim_are_kept_however_often_they_are_written() {
     let (group, datanodes) = small_cluster().await;
     set_fault(&datanodes, FaultMode::GrantsUpTo(120_000));
