@@ -59,6 +59,9 @@ fn by_default_the_kernel_has_nothing_that_another_mount_has_changed() {
         munmap_after_the_close_shows_the_writes(&pair);
     }
     renames_are_won_once(&pair);
+    renames_of_directories_are_won_once(&pair);
+    a_path_through_several_renamed_directories_opens(&pair);
+    a_moved_directory_is_moved_on_with_its_descriptors(&pair);
     a_rename_splits_no_pipe_and_no_lock_of_a_directory(&pair);
     a_failed_asynchronous_write_cuts_nothing_off(&mounts);
 }
@@ -70,6 +73,7 @@ fn with_long_timeouts_opens_and_locks_are_still_exact() {
     opens_follow_no_lost_name(&pair);
     new_names_work_in_every_call(&pair);
     renames_are_won_once(&pair);
+    a_cached_name_does_not_rename_a_directory_again(&pair);
     splice_copies_all_after_an_open(&pair);
     a_lock_brings_the_size(&pair);
 }
@@ -94,6 +98,8 @@ fn a_mount_in_its_own_pid_namespace_keeps_the_promises() {
         let pair = Pair::new(&mounts, &point, "hidden");
         opens_follow_no_lost_name(&pair);
         renames_are_won_once(&pair);
+        renames_of_directories_are_won_once(&pair);
+        a_moved_directory_is_moved_on_with_its_descriptors(&pair);
         a_file_that_is_always_replaced_always_opens(&pair);
     }));
     let _ = serving.kill();
@@ -287,19 +293,81 @@ fn a_rename_splits_no_pipe_and_no_lock_of_a_directory(pair: &Pair) {
 }
 
 fn renames_are_won_once(pair: &Pair) {
-    for round in 0..30 {
-        let ((job, seen), (taken, too)) = (pair.seen("job", b"work"), pair.both("taken"));
-        let barrier = std::sync::Barrier::new(2);
-        let claim = |from: &Path, to: &Path| {
-            barrier.wait();
-            fs::rename(from, to).map_err(|error| error.kind())
-        };
-        let mut results = thread::scope(|scope| {
-            let other = scope.spawn(|| claim(&job, &taken));
-            [claim(&seen, &too), other.join().unwrap()]
-        });
-        results.sort();
-        assert_eq!(results, [Ok(()), Err(ErrorKind::NotFound)], "round {round}");
+    for _ in 0..30 {
+        pair.seen("job", b"work");
+        claim_on_both_mounts(pair, "job", "taken");
+    }
+}
+
+/// In the later rounds, the reader's kernel has an earlier directory under the new name.
+fn renames_of_directories_are_won_once(pair: &Pair) {
+    for round in 0..20 {
+        let (job, running) = (format!("job{round}"), format!("running{}", round % 10));
+        fs::create_dir(pair.writer.join(&job)).unwrap();
+        fs::metadata(pair.reader.join(&job)).unwrap();
+        claim_on_both_mounts(pair, &job, &running);
+
+        fs::metadata(pair.reader.join(&running)).unwrap();
+        fs::remove_dir(pair.writer.join(&running)).unwrap();
+    }
+}
+
+fn claim_on_both_mounts(pair: &Pair, job: &str, taken: &str) {
+    let barrier = std::sync::Barrier::new(2);
+    let claim = |directory: &Path| {
+        barrier.wait();
+        fs::rename(directory.join(job), directory.join(taken)).map_err(|error| error.kind())
+    };
+    let mut results = thread::scope(|scope| {
+        let other = scope.spawn(|| claim(&pair.writer));
+        [claim(&pair.reader), other.join().unwrap()]
+    });
+    results.sort();
+    assert_eq!(results, [Ok(()), Err(ErrorKind::NotFound)], "{job}");
+}
+
+/// The kernel has the old name, so this is the race in which the other mount wins between the two lookups.
+fn a_cached_name_does_not_rename_a_directory_again(pair: &Pair) {
+    for job in ["first", "second"] {
+        fs::create_dir(pair.writer.join(job)).unwrap();
+        fs::metadata(pair.reader.join(job)).unwrap();
+        fs::rename(pair.writer.join(job), pair.writer.join("claimed")).unwrap();
+        let renamed = fs::rename(pair.reader.join(job), pair.reader.join("claimed"));
+        assert_eq!(renamed.map_err(|error| error.kind()), Err(ErrorKind::NotFound), "{job}");
+
+        // The second time, it also has this directory under the new name.
+        fs::metadata(pair.reader.join("claimed")).unwrap();
+        fs::remove_dir(pair.writer.join("claimed")).unwrap();
+    }
+}
+
+/// The kernel restarts an open only once.
+fn a_path_through_several_renamed_directories_opens(pair: &Pair) {
+    fs::create_dir_all(pair.writer.join("run.tmp/step.tmp")).unwrap();
+    pair.seen("run.tmp/step.tmp/out", b"result");
+    fs::rename(pair.writer.join("run.tmp/step.tmp"), pair.writer.join("run.tmp/step")).unwrap();
+    fs::rename(pair.writer.join("run.tmp"), pair.writer.join("run")).unwrap();
+    assert_eq!(fs::read(pair.reader.join("run/step/out")).unwrap(), b"result");
+}
+
+fn a_moved_directory_is_moved_on_with_its_descriptors(pair: &Pair) {
+    for stage in ["in", "in/job", "busy", "done"] {
+        fs::create_dir(pair.writer.join(stage)).unwrap();
+    }
+    let held = File::open(pair.reader.join("in/job")).unwrap();
+    held.lock().unwrap();
+
+    // Also back to the parent under which the kernel has it, and twice in a row.
+    for stages in [&["in", "busy", "in"][..], &["in", "busy", "done", "busy"]] {
+        let job = |point: &Path, stage: usize| point.join(stages[stage]).join("job");
+        fs::rename(job(&pair.writer, 0), job(&pair.writer, 1)).unwrap();
+        for stage in 2..stages.len() {
+            fs::rename(job(&pair.reader, stage - 1), job(&pair.reader, stage)).unwrap();
+        }
+
+        let end = job(&pair.reader, stages.len() - 1);
+        assert!(File::open(&end).unwrap().try_lock().is_err(), "{stages:?}");
+        assert_eq!(fs::read_link(format!("/proc/self/fd/{}", held.as_raw_fd())).unwrap(), end);
     }
 }
 

@@ -32,7 +32,7 @@ pub use connection::probe::Probe;
 pub use connection::traffic::for_user;
 pub use connection::{certificates, replacement};
 pub use filesystem::{FileSystem, OpenOptions};
-pub use metadata_cache::loans::LOAN;
+pub use metadata_cache::loans::{LOAN, LOAN_LAPSE};
 pub use open_files::file::content_mark::ContentMark;
 pub use open_files::file::{Author, File, Writer};
 pub use tools::admin::Admin;

@@ -2,7 +2,8 @@
 //!
 //! That matters in three cases:
 //!
-//! - A rename has looked up its old name, and finds the same inode under the new one (it then gets an alias).
+//! - A rename has looked up its old name, and finds the same inode under the new one. A file then gets an alias.
+//!   The lookup of a directory fails with `ESTALE`, and the kernel *restarts* the call.
 //! - An open has followed a cached name, because `entry_ttl` is long or the kernel has applied a reply late. It fails
 //!   with `ESTALE`, and the kernel repeats it with fresh lookups. Each thread fails once for a name: its second attempt
 //!   has come by another name, or by a descriptor.
@@ -15,10 +16,12 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_engine::{LOAN, LOAN_LAPSE};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::device::Node;
 
@@ -30,6 +33,8 @@ const MAX_TTL: Duration = Duration::from_secs(5);
 const MAX_INODES: usize = 128 << 10;
 /// Maximum number of names recorded for one inode.
 const MAX_LINKS: usize = 16;
+/// Maximum number of directories above a file whose names are checked. Outdated names may form a circle.
+pub(crate) const MAX_DEPTH: usize = 64;
 
 /// A directory and a name in it.
 pub(crate) type Name<'a> = (Node, &'a [u8]);
@@ -46,6 +51,14 @@ pub(crate) struct Dentry {
     pub is_cached: bool,
     /// The only thread that may be using the name, if that is known.
     pub thread: Option<NonZeroU32>,
+    pub sent: Instant,
+}
+
+impl Dentry {
+    /// Whether a call of this thread may be using the name.
+    pub(crate) fn may_serve(&self, thread: u32) -> bool {
+        thread == 0 || self.thread.is_none_or(|only| only.get() == thread)
+    }
 }
 
 #[derive(Default)]
@@ -56,6 +69,8 @@ struct Generation {
     contested: HashSet<u64>,
     /// The threads whose open has failed, by node and name.
     rejected: HashMap<(Node, u64), Vec<u32>>,
+    /// When a lookup in a directory has last restarted the call of a thread.
+    restarts: HashMap<(Node, u32), Instant>,
     /// Lookups that began in this generation have clones of it.
     lookups: Arc<()>,
 }
@@ -74,13 +89,16 @@ pub(crate) struct Dentries {
     state: Mutex<State>,
     hash: RandomState,
     ticks_per_generation: u32,
+    /// Time after which the kernel no longer uses a cached name.
+    cached_for: Duration,
 }
 
 impl Dentries {
     /// `entry_ttl` is the time for which the kernel caches a name.
     pub(crate) fn new(entry_ttl: Duration) -> Dentries {
         let ticks_per_generation = (2 * entry_ttl.min(MAX_TTL)).div_duration_f32(TICK) as u32 + 1;
-        Dentries { state: Mutex::default(), hash: RandomState::new(), ticks_per_generation }
+        let cached_for = entry_ttl.min(MAX_TTL) + (LOAN_LAPSE - LOAN);
+        Dentries { state: Mutex::default(), hash: RandomState::new(), ticks_per_generation, cached_for }
     }
 
     /// Lets the names age, and drops the old ones.
@@ -154,6 +172,35 @@ impl Dentries {
         all.flatten().filter(|dentry| dentry.node == node && filter(dentry)).cloned().collect()
     }
 
+    /// Returns the other name in the same parent by which the thread's call may have reached a directory.
+    pub(crate) fn old_name_beside(&self, node: Node, name: Name<'_>, thread: u32) -> Option<Dentry> {
+        // With a newer name, the kernel has replaced the older ones.
+        let is_beside = |old: &&Dentry| old.parent == name.0 && old.name != name.1 && old.may_serve(thread);
+        let old = self.state.lock().newest(node).filter(is_beside).cloned()?;
+        (!self.has_restarted_since(&old, node, thread)).then_some(old)
+    }
+
+    /// Returns the time from which no call can begin to use a name.
+    pub(crate) fn lapse_of(&self, dentry: &Dentry) -> Instant {
+        if dentry.is_cached { dentry.sent + self.cached_for } else { dentry.sent }
+    }
+
+    /// Records that a thread's lookup in the directory fails with `ESTALE`.
+    pub(crate) fn restart(&self, directory: Node, thread: u32) {
+        self.state.lock().generations[0].restarts.insert((directory, thread), Instant::now());
+    }
+
+    /// Whether the thread was restarted on its way to `node` after a name had lapsed, so that it cannot be using that name.
+    pub(crate) fn has_restarted_since(&self, dentry: &Dentry, node: Node, thread: u32) -> bool {
+        let state = self.state.lock();
+        let parent_of = |node: &Node| state.newest(*node).map(|dentry| dentry.parent);
+        std::iter::successors(parent_of(&node), parent_of).take(MAX_DEPTH).any(|directory| {
+            let mut restarts =
+                state.generations.iter().filter_map(|it| it.restarts.get(&(directory, thread)));
+            restarts.any(|at| *at >= self.lapse_of(dentry))
+        })
+    }
+
     /// Records that a request about the node fails with `ESTALE`.
     pub(crate) fn contest(&self, node: Node) {
         self.of(node, |_| true).iter().for_each(|dentry| self.contest_name((dentry.parent, &dentry.name)));
@@ -183,6 +230,12 @@ impl Dentries {
         }
         is_first
     }
+
+    /// Lets [`Dentries::reject`] fail each thread once more, because the node has got the name back.
+    pub(crate) fn forget_rejections(&self, node: Node, name: Name<'_>) {
+        let key = (node, self.hash.hash_one(name));
+        self.state.lock().generations.iter_mut().for_each(|generation| _ = generation.rejected.remove(&key));
+    }
 }
 
 impl State {
@@ -194,6 +247,11 @@ impl State {
         (self.began, self.age_in_ticks) = (Some(Instant::now()), 0);
         self.generations.swap(0, 1);
         Some(std::mem::take(&mut self.generations[0]))
+    }
+
+    fn newest(&self, node: Node) -> Option<&Dentry> {
+        let all = self.generations.iter().filter_map(|generation| generation.by_inode.get(&node.inode()));
+        all.flatten().filter(|dentry| dentry.node == node).max_by_key(|dentry| (dentry.version, dentry.sent))
     }
 
     fn add(&mut self, key: u64, mut dentry: Dentry) -> bool {
@@ -245,6 +303,7 @@ mod tests {
             version: 1,
             is_cached: false,
             thread: NonZeroU32::new(thread),
+            sent: Instant::now(),
         }
     }
 
@@ -252,8 +311,8 @@ mod tests {
         dentries.of(Node(inode), |_| true).into_iter().map(|dentry| dentry.name).collect()
     }
 
-    #[test]
-    fn a_name_that_two_threads_have_asked_for_belongs_to_none() {
+    #[tokio::test(start_paused = true)]
+    async fn a_name_that_two_threads_have_asked_for_belongs_to_none() {
         let dentries = Dentries::new(Duration::ZERO);
         assert!(dentries.add(dentry(7, JOB, 5)) && dentries.add(dentry(7, JOB, 5)));
         assert_eq!(dentries.of(Node(7), |_| true), [dentry(7, JOB, 5)]);
@@ -302,6 +361,28 @@ mod tests {
         assert!(dentries.is_contested(JOB) && !dentries.is_contested(TAKEN));
         dentries.tick();
         assert!(!dentries.is_contested(JOB));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_restart_covers_the_lapsed_names_on_a_path() {
+        let dentries = Dentries::new(LOAN);
+        let (part, whole): (Name<'_>, Name<'_>) = ((Node(7), b"part"), (Node(7), b"whole"));
+        dentries.add(dentry(7, JOB, 5));
+        dentries.add(Dentry { is_cached: true, ..dentry(8, part, 0) });
+        let is_restarted =
+            |inode, name, thread| dentries.old_name_beside(Node(inode), name, thread).is_some();
+        assert!(is_restarted(7, TAKEN, 5) && !is_restarted(7, TAKEN, 6) && !is_restarted(7, JOB, 5));
+
+        dentries.restart(JOB.0, 5);
+        assert!(!is_restarted(7, TAKEN, 5));
+        assert!(is_restarted(8, whole, 5), "its next call may find the old name in the cache");
+
+        tokio::time::advance(LOAN_LAPSE).await;
+        dentries.restart(JOB.0, 5);
+        assert!(!is_restarted(8, whole, 5) && is_restarted(8, whole, 6));
+
+        dentries.add(Dentry { version: 2, ..dentry(8, whole, 5) });
+        assert!(!is_restarted(8, whole, 6), "the kernel has moved it");
     }
 
     #[test]

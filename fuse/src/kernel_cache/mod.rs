@@ -6,8 +6,10 @@
 //! - [`KernelCache`] is its shell, with the lock and the clock. Request handlers call `tell`, `decide` and `get`.
 //! - [`notifications`] and [`own_calls`] carry out the decisions that have to wait for the kernel.
 //! - [`ttl`] says for how long the kernel may cache a reply, and [`dentries`] has the names that it has got lately.
+//! - [`directories`] has the one name that it keeps for each directory.
 
 pub(crate) mod dentries;
+mod directories;
 mod model;
 mod notifications;
 mod own_calls;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::dentries::Dentries;
+use super::directories::Directories;
 use super::model::events::Effect;
 use super::model::table::Table;
 use super::own_calls::OwnCalls;
@@ -31,6 +32,7 @@ pub(crate) struct KernelCache {
     /// Only the ledger and the state of an open file are locked under it.
     inodes: Mutex<Table>,
     pub dentries: Dentries,
+    pub directories: Directories,
     pub attr_ttl: Ttl,
     pub entry_ttl: Ttl,
     pub(super) own_calls: OwnCalls,
@@ -69,6 +71,7 @@ impl KernelCache {
         KernelCache {
             inodes: Mutex::new(Table::new(is_inherited)),
             dentries: Dentries::new(entry_ttl.longest()),
+            directories: Directories::default(),
             attr_ttl: Ttl::new(options.attr_ttl, has_leases),
             entry_ttl,
             own_calls: OwnCalls::default(),

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_engine::LOAN;
 use cairn_engine::write_back::UNKNOWN_FILES;
-use cairn_proto::fs::Attr;
+use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::snapshot::{is_inside, parts};
+use tokio::time::Instant;
 
 use super::dentries::{Dentry, Name};
 use super::{Decision, Event, Inode};
@@ -50,6 +51,11 @@ impl Ttl {
     pub(crate) fn longest(self) -> Duration {
         self.of(0, true)
     }
+}
+
+/// Whether the inode is a directory that another client can move.
+fn can_be_moved(attr: &Attr) -> bool {
+    attr.kind() == FileKind::Directory && !is_inside(attr.inode)
 }
 
 impl MountState {
@@ -125,6 +131,12 @@ impl MountState {
             _ => self.cache.entry_ttl.of(attr.inode, is_lent),
         };
         self.last_paths.record(attr.inode, name.0.inode(), name.1);
+        if can_be_moved(attr) {
+            self.cache.directories.add(name, node);
+            if !self.cache.entry_ttl.is_exact {
+                self.cache.dentries.forget_rejections(node, name);
+            }
+        }
         let is_cached = !ttl.is_zero() && !self.cache.dentries.is_contested(name);
         let dentry = || Dentry {
             parent: name.0,
@@ -133,6 +145,7 @@ impl MountState {
             version: attr.version,
             is_cached,
             thread: NonZeroU32::new(thread).filter(|_| !is_cached),
+            sent: Instant::now(),
         };
         if (is_inside(attr.inode) || self.cache.dentries.add(dentry())) && is_cached {
             entry.entry_ttl = ttl;
@@ -143,6 +156,9 @@ impl MountState {
     /// Returns a reply that gives the kernel a node, and nothing to cache.
     pub(crate) fn entry_without_name(&self, node: Node, attr: &Attr) -> Entry {
         self.cache.tell(node.inode(), Event::Referenced(node, 1));
+        if can_be_moved(attr) {
+            self.cache.directories.reference(node);
+        }
         Entry {
             node,
             generation: self.generation(attr.inode),

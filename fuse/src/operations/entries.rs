@@ -86,6 +86,11 @@ impl MountState {
         to: Name<'_>,
         flags: u32,
     ) -> Result<()> {
+        for substitute in [from, to].into_iter().filter_map(|name| self.cache.directories.note_rename(name)) {
+            // Lookups give the first node again.
+            self.cache.tell(substitute.inode(), Event::Forgotten(substitute, u64::MAX));
+        }
+
         let mode = rename_mode(flags)?;
         self.check_publishable(child(from)?).await?;
         if mode == RenameMode::Exchange {
@@ -99,12 +104,16 @@ impl MountState {
         self.note_indirect_change();
         match mode {
             _ if renamed.is_err() => {}
-            RenameMode::Exchange => self.cache.dentries.exchanged(from, to),
+            RenameMode::Exchange => {
+                self.cache.dentries.exchanged(from, to);
+                self.cache.directories.exchanged(from, to);
+            }
             _ => {
                 if let Some(inode) = self.cache.dentries.inode_at(from) {
                     self.last_paths.record(inode, to.0.inode(), to.1);
                 }
                 self.cache.dentries.moved(from, Some(to));
+                self.cache.directories.moved(from, to);
                 self.end_loss_if_removed(lost).await;
                 self.free_space().await;
             }
@@ -132,7 +141,11 @@ impl MountState {
         let removed = self.cluster.despite_drafts(&cred, &at, || self.cluster.rmdir(&cred, at.clone())).await;
         self.note_indirect_change();
         self.end_loss_if_removed(lost).await;
-        removed.inspect(|()| self.cache.dentries.moved(name, None))
+        if removed.is_ok() {
+            self.cache.dentries.moved(name, None);
+            self.cache.directories.displace(name, None);
+        }
+        removed
     }
 
     /// Frees space if the cluster is full: a removed file keeps its space while it is registered as open,

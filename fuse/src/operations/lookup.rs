@@ -1,25 +1,35 @@
 //! Lookups, and the check that an open has not come by a name that is lost ([`crate::kernel_cache::dentries`]).
 
-use std::time::Instant;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, Instant};
 
+use cairn_host::mountinfo::mounts;
 use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Entry;
-use crate::kernel_cache::dentries::{Dentry, Name};
+use crate::kernel_cache::dentries::{Dentry, MAX_DEPTH, Name};
 use crate::kernel_cache::{Event, Inode};
 use crate::mount_state::{MountState, child};
 
-/// Maximum number of directories above a file whose names are checked. Outdated names may form a circle.
-const MAX_DEPTH: usize = 64;
+/// Time within which a request is noted that the kernel has sent about as early as a lookup.
+const REQUEST_DELAY: Duration = Duration::from_millis(10);
+
+/// The answer to a lookup of a name that exists.
+pub(crate) enum Found {
+    Entry(Entry),
+    /// The kernel has to begin the call again, with fresh lookups.
+    Restart,
+}
 
 impl MountState {
     /// Looks up a name.
-    pub(crate) async fn lookup(&self, caller: Caller, name: Name<'_>) -> Result<Entry> {
+    pub(crate) async fn lookup(&self, caller: Caller, name: Name<'_>) -> Result<Found> {
         if let Some(entry) = self.by_handle(caller, name).await? {
-            return Ok(entry);
+            return Ok(Found::Entry(entry));
         }
         let _pending = self.cache.dentries.begin_lookup();
         loop {
@@ -38,9 +48,66 @@ impl MountState {
                 self.await_short_reads(attr.inode).await;
                 self.cache.tell(attr.inode, Event::AttrOutdated(Some(attr.version)));
             }
+            if attr.kind() == FileKind::Directory {
+                return Ok(self.found_directory(caller, name, attr, asked).await);
+            }
+            self.cache.directories.displace(name, None);
             let node = self.node_for(caller, name, &attr).await?;
-            return Ok(self.entry(name, node, &self.merge_attrs(attr, asked), caller.pid));
+            return Ok(Found::Entry(self.entry(name, node, &self.merge_attrs(attr, asked), caller.pid)));
         }
+    }
+
+    /// Answers the lookup of a directory, which another client may have renamed or [moved](crate::kernel_cache::directories).
+    async fn found_directory(&self, caller: Caller, name: Name<'_>, attr: Attr, asked: Instant) -> Found {
+        let directories = &self.cache.directories;
+        let mut node = self.cache.get(attr.inode, Inode::current_node);
+        if directories.is_substitute(node) || (caller.pid == 0 && directories.is_refused(node, 0)) {
+            // The kernel may have returned the substitute, or another thread may be about to use the node.
+            Box::pin(tokio::time::sleep(REQUEST_DELAY)).await;
+            node = self.cache.get(attr.inode, Inode::current_node);
+        }
+
+        if directories.displace(name, Some(node)) {
+            return Found::Entry(self.entry_without_name(node, &self.merge_attrs(attr, asked)));
+        }
+        if let Some(old) = self.cache.dentries.old_name_beside(node, name, caller.pid)
+            && Box::pin(self.give_up_name(caller, &old)).await
+        {
+            return Found::Restart;
+        }
+
+        let attr = self.merge_attrs(attr, asked);
+        let uncached = |entry| Entry { entry_ttl: Duration::ZERO, attr_ttl: Duration::ZERO, ..entry };
+        if directories.is_refused(node, caller.pid) && !self.has_mounts_at(name) {
+            let entry = self.entry(name, self.cache.new_alias(attr.inode), &attr, caller.pid);
+            directories.substitute(entry.node, node);
+            return Found::Entry(uncached(entry));
+        }
+        let entry = self.entry(name, node, &attr, caller.pid);
+        Found::Entry(if directories.offer(node, caller.pid) { uncached(entry) } else { entry })
+    }
+
+    /// Returns whether the call is to be restarted, because it may be a rename of a directory's `old` name to its new one. The
+    /// kernel would find one node under both, and return success.
+    async fn give_up_name(&self, caller: Caller, old: &Dentry) -> bool {
+        let dentries = &self.cache.dentries;
+        if self.cache.entry_ttl.is_exact() {
+            // This lookup has the parent locked, so no rename gets the old name from the cache meanwhile.
+            tokio::time::sleep_until(dentries.lapse_of(old)).await;
+        } else if old.is_cached && !dentries.reject(old.node, (old.parent, &old.name), caller.pid) {
+            return false;
+        }
+
+        dentries.restart(old.parent, caller.pid);
+        true
+    }
+
+    /// Whether something is mounted at or below a name. A call that ends there sends no request about the directory, and the
+    /// kernel would answer a substitute by unmounting it.
+    fn has_mounts_at(&self, (parent, name): Name<'_>) -> bool {
+        let path =
+            self.last_paths.of(parent.inode(), &self.options.mount_point).join(OsStr::from_bytes(name));
+        mounts().iter().any(|mount| mount.mount_point.starts_with(&path))
     }
 
     /// Returns the node for an inode that was found under a name. It is a new alias if the inode has just lost a name
@@ -52,13 +119,13 @@ impl MountState {
         }
         let node = self.cache.get(attr.inode, Inode::current_node);
         if !matches!(attr.kind(), FileKind::File | FileKind::Symlink) {
-            // The kernel knows a working directory, and the users of a pipe or a socket, by the node.
+            // The kernel knows the users of a pipe or a socket by the node.
             return Ok(node);
         }
         let may_be_renamed = |old: &Dentry| {
             old.version != attr.version
                 && (old.parent.inode() != parent.inode() || old.name != name)
-                && (caller.pid == 0 || old.thread.is_none_or(|thread| thread.get() == caller.pid))
+                && old.may_serve(caller.pid)
         };
         for old in self.cache.dentries.of(node, may_be_renamed) {
             if attr.nlink <= 1 || self.is_lost(&old).await? {
@@ -97,7 +164,10 @@ impl MountState {
             }
             for dentry in names.iter().filter(|dentry| dentry.is_cached && Some(dentry.version) != version) {
                 let name = (dentry.parent, &dentry.name[..]);
-                if self.is_lost(dentry).await? && self.cache.dentries.reject(at, name, caller.pid) {
+                if self.is_lost(dentry).await?
+                    && !self.cache.dentries.has_restarted_since(dentry, node, caller.pid)
+                    && self.cache.dentries.reject(at, name, caller.pid)
+                {
                     is_stale = true;
                 }
             }

@@ -93,6 +93,7 @@ pub(crate) fn accept(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) 
         (_, Operation::Forget(nodes)) => {
             for (node, count) in nodes {
                 mount.cache.tell(node.inode(), Event::Forgotten(node, count));
+                mount.cache.directories.forget(node, count);
             }
         }
         (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),

@@ -24,6 +24,7 @@ use crate::losses::ACCEPT_LOSS;
 use crate::mount_state::MountState;
 use crate::operations::locks::LockRequest;
 use crate::operations::locks::fence::Origin;
+use crate::operations::lookup::Found;
 use crate::programs::Program;
 
 /// Oldest minor version of the protocol whose kernels are known to keep a cached name after a failed lookup.
@@ -231,13 +232,21 @@ async fn reply(
     match &operation {
         Unlink { name } | Rmdir { name } => mount.keep_last_attr((node, name)),
         Rename { to, new_name, flags: 0, .. } => mount.keep_last_attr((*to, new_name)),
+        Lookup { .. } | GetAttr { .. } | Access { .. } | OpenDir { .. } => {
+            mount.cache.directories.note_use(node, caller.pid)
+        }
         _ => {}
     }
     Ok(match operation {
         Lookup { name } => {
             let found = match mount.lookup(caller, (node, &name)).await {
-                Err(error) if error.code == ErrorCode::NotFound || is_removed(&error) => None,
-                found => Some(found?),
+                Err(error) if error.code == ErrorCode::NotFound || is_removed(&error) => {
+                    mount.cache.directories.displace((node, &name), None);
+                    None
+                }
+                Err(error) => return Err(error.into()),
+                Ok(Found::Entry(entry)) => Some(entry),
+                Ok(Found::Restart) => return Err(Failure::Errno(libc::ESTALE)),
             };
             // A file has a loss of its own, and can be replaced. The files in a directory have none.
             let is_file = found.is_some_and(|entry| entry.stat.mode & libc::S_IFMT == libc::S_IFREG);

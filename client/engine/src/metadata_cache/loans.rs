@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// Time for which a loan is valid ([`crate::Cluster::lend`]).
 pub const LOAN: Duration = Duration::from_millis(10);
 /// Time after which a loan is certainly over: a kernel rounds up to its ticks, and begins to count a little later.
-pub(crate) const LOAN_LAPSE: Duration = Duration::from_millis(30);
+pub const LOAN_LAPSE: Duration = Duration::from_millis(30);
 /// Time after another client's change has waited for a loan in which the inode is not lent again, so that the next ones need not wait.
 const CONTENTION: Duration = Duration::from_secs(2);
 /// Number of records below which lapsed ones are not removed.

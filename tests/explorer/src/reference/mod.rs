@@ -222,10 +222,6 @@ impl Reference {
         {
             return None;
         }
-        // Two mounts can both win the rename of a directory.
-        if matches!(call, Call::Rename(from, _) if self.top.join(&from.0).is_dir()) {
-            return None;
-        }
         let calls: Vec<Expectation> =
             actors.iter().filter_map(|actor| self.call(*actor, call, false)).collect();
         (!calls.is_empty()).then_some(Action::Race(calls))
