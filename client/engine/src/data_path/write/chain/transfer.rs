@@ -228,7 +228,10 @@ impl Chain {
                 return Ok(());
             }
             tokio::time::sleep(FENCE_CHECK_INTERVAL).await;
-            self.state().progress = Some(Instant::now());
+
+            // The datanodes owe no answer to an append that is held back.
+            let mut state = self.state();
+            (state.progress, state.silent) = (Some(Instant::now()), 0);
         }
     }
 }
