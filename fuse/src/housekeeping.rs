@@ -10,6 +10,7 @@ use cairn_proto::snapshot::is_inside;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
+use crate::interrupts::Contact;
 use crate::kernel_cache::dentries::TICK;
 use crate::kernel_cache::{Decision, Event, Inode};
 use crate::mount_state::MountState;
@@ -22,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
 /// Time after which the checks of a round no longer wait for each other: a dead client may have the directory of many files.
 const PROMPT_CHECK: Duration = Duration::from_millis(250);
+/// Interval between two checks for requests of programs that are ending.
+const ENDING_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between two updates of the ledger.
 const LEDGER_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -127,6 +130,25 @@ pub(crate) async fn report_atimes(mount: Weak<MountState>) {
         tokio::time::sleep(ATIME_REPORT_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
         mount.report_atimes().await;
+    }
+}
+
+/// Answers the requests that keep a program from ending. Their operations continue.
+pub(crate) async fn release_ending_programs(mount: Weak<MountState>) {
+    loop {
+        tokio::time::sleep(ENDING_CHECK_INTERVAL).await;
+        let Some(mount) = mount.upgrade() else { return };
+
+        let cluster = &mount.cluster;
+        let contact = Contact {
+            silence: cluster.silent_for(),
+            lease: cluster.session_lease(),
+            recovery: cluster.recovery(),
+        };
+        for (unique, errno) in mount.requests.interrupts.abort_for_ending(contact) {
+            tracing::info!(unique, "request aborted: its program is ending, or may be");
+            mount.device.answer(unique, Err(errno));
+        }
     }
 }
 

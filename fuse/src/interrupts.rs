@@ -1,35 +1,64 @@
 //! Requests that wait, and how a signal ends them.
 //!
 //! The kernel reports that the thread waiting for a request got a signal, but neither which one nor whether
-//! the program handles it. A request for a lock is answered at once. Any other request continues, because a
-//! timer's signal must not disturb an ordinary operation. After a grace period, it is answered with EINTR in
-//! two cases: the thread is dying; or the request has no side effects, the cluster does not respond at all,
-//! and the signal asks the program to end. A program that continues takes EINTR to mean that nothing was
-//! done, and repeats the operation. The operation of a dying program continues, so nothing is left half done.
+//! the program handles it. A wait for a lock ends at once. Any other request is aborted only if its program is being
+//! killed, which `/proc` shows; a thread that is not visible there gets [`UNKNOWN_CALLER_LEASES`] first. The operation of an
+//! aborted request continues, so nothing is left half done.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use cairn_engine::Recovery;
+use cairn_engine::write_back::Request;
+use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
-/// Time after an interrupt, and without any reply from the cluster, before a request may be aborted.
+use crate::device::request::Header;
+
+/// Time after an interrupt before a request may be aborted.
 pub(crate) const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between two checks whether a request may be aborted.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The same for a file that is being closed.
-const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of leases for which a request waits if its program may or may not be ending. By default, that is as long as the
+/// timeout of other clients.
+const UNKNOWN_CALLER_LEASES: u32 = 2;
+/// Signals that end no program by default.
+const HARMLESS_SIGNALS: [i32; 8] = [
+    libc::SIGCHLD,
+    libc::SIGCONT,
+    libc::SIGSTOP,
+    libc::SIGTSTP,
+    libc::SIGTTIN,
+    libc::SIGTTOU,
+    libc::SIGURG,
+    libc::SIGWINCH,
+];
 
-/// Side effects of an operation.
+/// What a request is, as far as signals are concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
-    /// None: the caller may repeat the operation as often as necessary.
-    None,
-    /// Some, perhaps after the caller has stopped waiting.
-    Some,
+pub(crate) enum RequestKind {
+    /// Doing it twice has the result of doing it once.
+    Repeatable,
+    /// A program must not be told to repeat it.
+    Unrepeatable,
+    /// Repeatable direct I/O. If it is asynchronous, the kernel sends no interrupt, and a killed program waits for it.
+    Direct,
+    /// The close of a descriptor. The kernel sends no interrupt if the program closes it because it ends.
+    Close { owner: u64 },
+    /// A wait for a lock, which any signal ends.
+    LockWait,
+}
+
+/// The state of the client that decides about aborts.
+#[derive(Clone, Copy)]
+pub(crate) struct Contact {
+    /// Time for which the leader has owed an answer.
+    pub silence: Duration,
+    pub lease: Duration,
+    pub recovery: Recovery,
 }
 
 /// A signal to the thread that waits for a request.
@@ -78,106 +107,161 @@ impl Signal {
     }
 }
 
+#[derive(Clone)]
 struct Waiting {
+    /// Stays the same if the kernel sends the request again.
+    number: u64,
     pid: u32,
     since: Instant,
-    effect: Effect,
-    interrupted: bool,
-    /// For a request that handles interrupts itself.
+    kind: RequestKind,
+    interrupted: Option<Instant>,
+    /// For a request for a lock, which ends itself so that it can undo a grant.
     signal: Option<Arc<Signal>>,
+    /// When that request was told to end because its program may be dying.
+    told: Option<Instant>,
+}
+
+impl Waiting {
+    /// Returns the time for which the program may have been ending.
+    fn suspected_for(&self) -> Option<Duration> {
+        let is_never_interrupted = matches!(self.kind, RequestKind::Direct | RequestKind::Close { .. });
+        self.interrupted.or(is_never_interrupted.then_some(self.since)).map(|since| since.elapsed())
+    }
+
+    /// Returns whether the request is to be aborted. `grace`: the time for a caller that may be alive.
+    fn is_due(&self, fate: Fate, contact: Contact, grace: Duration) -> bool {
+        let is_late = self.suspected_for().is_some_and(|waited| waited >= grace);
+        match (fate, self.kind) {
+            (Fate::Living, _) => false,
+            (Fate::Killed, _) => true,
+            // Whoever waits for the program relies on its files being committed.
+            (Fate::Exiting, RequestKind::Close { .. }) => contact.silence >= INTERRUPT_TIMEOUT || is_late,
+            (Fate::Exiting, _) => self.interrupted.is_some(),
+            (Fate::Unknown, _) if self.interrupted.is_some() => is_late,
+            (Fate::Unknown, RequestKind::Close { .. }) => is_late && contact.recovery == Recovery::Hard,
+            (Fate::Unknown, _) => false,
+        }
+    }
+
+    /// A program takes `EINTR` to mean that nothing was done.
+    fn errno(&self) -> i32 {
+        if self.kind == RequestKind::Unrepeatable { libc::ETIMEDOUT } else { libc::EINTR }
+    }
 }
 
 #[derive(Default)]
 struct Requests {
     waiting: HashMap<u64, Waiting>,
     /// Requests that were answered with an error while their operation continues.
-    abandoned: HashSet<u64>,
-}
-
-/// The kind of request that an interrupt is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum InterruptTarget {
-    /// A request that is not known, or not yet.
-    Unknown,
-    /// A request that handles interrupts itself, or has been interrupted before.
-    Handled,
-    /// A request that is to be aborted if it does not end by itself.
-    Watch,
+    abandoned: HashMap<u64, Waiting>,
 }
 
 /// The requests of one mount that wait. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Interrupts(Arc<Mutex<Requests>>);
+pub(crate) struct Interrupts {
+    requests: Arc<Mutex<Requests>>,
+    aborted: Arc<Notify>,
+}
 
 impl Interrupts {
-    /// Records that the request `unique` of the thread `pid` waits, until the returned guard is dropped.
+    /// Records that a request waits, until the returned guard is dropped.
     pub(crate) fn register(
         &self,
-        unique: u64,
-        pid: u32,
-        effect: Effect,
+        header: Header,
+        kind: RequestKind,
         signal: Option<Arc<Signal>>,
     ) -> RequestGuard {
-        let since = Instant::now();
-        self.0.lock().waiting.insert(unique, Waiting { pid, since, effect, interrupted: false, signal });
+        let (number, pid, since) = (header.number(), header.caller.pid, Instant::now());
+        self.insert(
+            header.unique,
+            Waiting { number, pid, since, kind, interrupted: None, signal, told: None },
+        )
+    }
+
+    fn insert(&self, unique: u64, waiting: Waiting) -> RequestGuard {
+        let since = waiting.since;
+        self.requests.lock().waiting.insert(unique, waiting);
         RequestGuard { interrupts: self.clone(), unique, since }
     }
 
     /// To be called just before the reply. Returns whether the request is unanswered, and prevents its abort.
     pub(crate) fn complete(&self, unique: u64) -> bool {
-        let mut requests = self.0.lock();
+        let mut requests = self.requests.lock();
         requests.waiting.remove(&unique);
-        !requests.abandoned.contains(&unique)
+        !requests.abandoned.contains_key(&unique)
     }
 
-    /// Handles a signal to the thread that waits for the request.
-    pub(crate) fn interrupt(&self, unique: u64) -> InterruptTarget {
-        let mut requests = self.0.lock();
-        match requests.waiting.get_mut(&unique) {
-            None => InterruptTarget::Unknown,
-            Some(Waiting { signal: Some(signal), .. }) => {
-                signal.raise();
-                InterruptTarget::Handled
-            }
-            Some(waiting) => match std::mem::replace(&mut waiting.interrupted, true) {
-                true => InterruptTarget::Handled,
-                false => InterruptTarget::Watch,
-            },
+    /// Handles a signal to the thread that waits for the request. False: the request is not known, or not yet.
+    pub(crate) fn interrupt(&self, unique: u64) -> bool {
+        let mut requests = self.requests.lock();
+        let Some(waiting) = requests.waiting.get_mut(&unique) else { return false };
+
+        waiting.interrupted.get_or_insert_with(Instant::now);
+        if waiting.kind == RequestKind::LockWait {
+            waiting.signal.iter().for_each(|signal| signal.raise());
         }
+        true
     }
 
-    /// Waits until the request has ended, or may be aborted: then returns true, and the caller answers EINTR.
-    pub(crate) async fn wait_for_abort(&self, unique: u64, silence: impl Fn() -> Duration) -> bool {
-        let since = Instant::now();
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            let Some((pid, effect)) = self.waiter(unique) else { return false };
-            if since.elapsed() < INTERRUPT_TIMEOUT {
-                continue;
-            }
-            let may_be_repeated = effect == Effect::None && silence() >= INTERRUPT_TIMEOUT;
-            if is_dying(pid) || (may_be_repeated && is_to_end(pid)) {
-                return self.abandon(unique);
-            }
-        }
+    /// Aborts the requests that keep a program from ending. The caller has to answer each with its error number.
+    pub(crate) fn abort_for_ending(&self, contact: Contact) -> Vec<(u64, i32)> {
+        let is_suspect = |waiting: &Waiting| waiting.suspected_for() >= Some(INTERRUPT_TIMEOUT);
+        let mut suspects: Vec<(u64, Waiting)> = {
+            let requests = self.requests.lock();
+            let suspects = requests.waiting.iter().filter(|(_, waiting)| is_suspect(waiting));
+            suspects.map(|(&unique, waiting)| (unique, waiting.clone())).collect()
+        };
+
+        // Without the lock, since this reads files.
+        suspects.retain(|(unique, waiting)| {
+            waiting.is_due(Fate::of(waiting.pid), contact, self.grace(waiting.kind, contact))
+                && self.has_been_told(*unique)
+                && self.abandon(*unique)
+        });
+        suspects.into_iter().map(|(unique, waiting)| (unique, waiting.errno())).collect()
     }
 
-    /// As [`Interrupts::wait_for_abort`], for a thread that may be closing its files because it was killed: no
-    /// signal interrupts that.
-    pub(crate) async fn wait_for_abort_of_close(&self, unique: u64, silence: impl Fn() -> Duration) -> bool {
-        tokio::time::sleep(INTERRUPT_TIMEOUT).await;
+    /// A program that ends closes one file after the other, and only the first close gets the full time.
+    fn grace(&self, kind: RequestKind, contact: Contact) -> Duration {
+        let follows_abort = matches!(kind, RequestKind::Close { .. })
+            && self.requests.lock().abandoned.values().any(|earlier| earlier.kind == kind);
+        if follows_abort { Duration::ZERO } else { contact.lease * UNKNOWN_CALLER_LEASES }
+    }
+
+    /// Tells a request for a lock to end, and returns whether it has had the time for that. True for other requests.
+    fn has_been_told(&self, unique: u64) -> bool {
+        let mut requests = self.requests.lock();
+        let Some(Waiting { signal: Some(signal), told, .. }) = requests.waiting.get_mut(&unique) else {
+            return true;
+        };
+
+        signal.raise();
+        told.get_or_insert_with(Instant::now).elapsed() >= 2 * INTERRUPT_TIMEOUT
+    }
+
+    /// Cancels `work` if the request of the calling task is aborted: for a change that must not follow later ones.
+    pub(crate) async fn unless_aborted<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let number = Request::current();
+        let is_aborted =
+            || self.requests.lock().abandoned.values().any(|request| Some(request.number) == number);
+
+        let mut work = std::pin::pin!(work);
         loop {
-            let Some((pid, _)) = self.waiter(unique) else { return false };
-            if silence() >= INTERRUPT_TIMEOUT && is_dying(pid) {
-                return self.abandon(unique);
+            let aborted = self.aborted.notified();
+            if is_aborted() {
+                return Err(ErrorCode::Interrupted.into());
             }
-            tokio::time::sleep(CLOSE_CHECK_INTERVAL).await;
+            tokio::select! {
+                biased;
+                done = &mut work => return done,
+                () = aborted => {}
+            }
         }
     }
 
     /// Ends the waits for locks, without an answer to their programs.
     pub(crate) fn pass_on_lock_waits(&self) {
-        self.0
+        self.requests
             .lock()
             .waiting
             .values()
@@ -189,7 +273,7 @@ impl Interrupts {
     pub(crate) fn abort_overdue(&self, longest: Duration) -> Vec<u64> {
         let is_overdue = |waiting: &Waiting| waiting.signal.is_none() && waiting.since.elapsed() >= longest;
         let overdue: Vec<u64> = {
-            let requests = self.0.lock();
+            let requests = self.requests.lock();
             requests
                 .waiting
                 .iter()
@@ -200,17 +284,13 @@ impl Interrupts {
         overdue.into_iter().filter(|&unique| self.abandon(unique)).collect()
     }
 
-    fn waiter(&self, unique: u64) -> Option<(u32, Effect)> {
-        self.0.lock().waiting.get(&unique).map(|waiting| (waiting.pid, waiting.effect))
-    }
-
     fn abandon(&self, unique: u64) -> bool {
-        let mut requests = self.0.lock();
-        let waited = requests.waiting.remove(&unique).is_some();
-        if waited {
-            requests.abandoned.insert(unique);
-        }
-        waited
+        let mut requests = self.requests.lock();
+        let Some(waiting) = requests.waiting.remove(&unique) else { return false };
+
+        requests.abandoned.insert(unique, waiting);
+        self.aborted.notify_waiters();
+        true
     }
 }
 
@@ -223,7 +303,7 @@ pub(crate) struct RequestGuard {
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
-        let mut requests = self.interrupts.0.lock();
+        let mut requests = self.interrupts.requests.lock();
         // A wait for a lock may have been begun again by now.
         if requests.waiting.get(&self.unique).is_some_and(|waiting| waiting.since == self.since) {
             requests.waiting.remove(&self.unique);
@@ -232,109 +312,152 @@ impl Drop for RequestGuard {
     }
 }
 
-/// Whether a thread has been sent a signal that ends it, or is ending. Unknown threads, as those of another
-/// container, count as living.
-fn is_dying(pid: u32) -> bool {
-    if pid == 0 {
-        return false;
+/// What is to become of a thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Living,
+    /// It has been sent a signal that ends it.
+    Killed,
+    /// It ends of its own accord.
+    Exiting,
+    /// It is not visible, as in another PID namespace.
+    Unknown,
+}
+
+impl Fate {
+    fn of(pid: u32) -> Fate {
+        // `/proc/PID/stat` blocks while the program is in `execve`, which may itself wait for this mount.
+        fs::read_to_string(format!("/proc/{pid}/status"))
+            .map_or(Fate::Unknown, |status| Fate::of_status(&status))
     }
-    // `/proc/PID/stat` blocks while the program is in `execve`, which may itself wait for this mount.
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    kill_is_pending(&status) || is_exiting(&status)
-}
 
-/// Whether a living thread has a pending signal that asks a program to end, unlike those that arrive all the
-/// time. The program handles it itself, but only after the system call. True for unknown threads.
-fn is_to_end(pid: u32) -> bool {
-    const TERMINATION_SIGNALS: [i32; 4] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM];
-    let Ok(status) = fs::read_to_string(format!("/proc/{pid}/status")) else { return true };
-    TERMINATION_SIGNALS.into_iter().any(|signal| is_pending(&status, signal))
-}
+    fn of_status(status: &str) -> Fate {
+        let mask = |name| {
+            let line = status.lines().find_map(|line: &str| line.strip_prefix(name));
+            line.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok()).unwrap_or(0)
+        };
+        let harmless = HARMLESS_SIGNALS.into_iter().fold(0, |mask, signal| mask | 1 << (signal - 1));
+        let survived = harmless | mask("SigBlk:") | mask("SigIgn:") | mask("SigCgt:");
 
-/// The kernel turns every signal that ends a program into SIGKILL for each of its threads.
-fn kill_is_pending(status: &str) -> bool {
-    is_pending(status, libc::SIGKILL)
-}
+        // The kernel makes no SIGKILL of a signal that dumps core, nor of one that follows a handled signal.
+        if (mask("SigPnd:") | mask("ShdPnd:")) & !survived != 0 {
+            return Fate::Killed;
+        }
 
-/// Whether a signal is pending for a thread, or for its process, and the thread does not block it.
-fn is_pending(status: &str, signal: i32) -> bool {
-    let mask = |name| {
-        let line = status.lines().find_map(|line: &str| line.strip_prefix(name));
-        line.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok()).unwrap_or(0)
-    };
-    (mask("SigPnd:") | mask("ShdPnd:")) & !mask("SigBlk:") & (1 << (signal - 1)) != 0
-}
-
-/// Whether a thread is exiting: a process frees its memory before it closes its files.
-fn is_exiting(status: &str) -> bool {
-    status.contains("State:") && !status.contains("VmSize:")
+        // A process frees its memory before it closes its files.
+        if status.contains("VmSize:") { Fate::Living } else { Fate::Exiting }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
-    #[tokio::test]
-    async fn an_ordinary_request_is_left_alone_while_the_cluster_answers() {
-        let interrupts = Interrupts::default();
-        let _guard = interrupts.register(4, 0, Effect::None, None);
-        assert_eq!(interrupts.interrupt(5), InterruptTarget::Unknown);
-        assert_eq!(interrupts.interrupt(4), InterruptTarget::Watch);
-        assert_eq!(interrupts.interrupt(4), InterruptTarget::Handled, "watched already");
-        let abort = interrupts.wait_for_abort(4, || Duration::ZERO);
-        assert!(tokio::time::timeout(INTERRUPT_TIMEOUT + 3 * CHECK_INTERVAL, abort).await.is_err());
-        assert!(interrupts.complete(4));
-        assert!(!interrupts.wait_for_abort(4, || INTERRUPT_TIMEOUT).await, "it is over");
+    const LEASE: Duration = Duration::from_secs(30);
+    const OUTAGE: Contact = Contact { silence: Duration::MAX, lease: LEASE, recovery: Recovery::Hard };
+    /// What the kernel reports for a thread of another PID namespace.
+    const INVISIBLE: u32 = 0;
+
+    fn waiting(pid: u32, kind: RequestKind) -> Waiting {
+        Waiting { number: 4, pid, since: Instant::now(), kind, interrupted: None, signal: None, told: None }
     }
 
-    #[tokio::test]
-    async fn an_unanswered_request_is_aborted_once() {
-        let interrupts = Interrupts::default();
-        let guard = interrupts.register(4, 0, Effect::None, None);
-        assert!(interrupts.wait_for_abort(4, || INTERRUPT_TIMEOUT).await);
-        assert!(!interrupts.complete(4), "the kernel ignores a later reply");
-        assert!(!interrupts.wait_for_abort(4, || INTERRUPT_TIMEOUT).await);
-        drop(guard);
-        assert!(interrupts.0.lock().abandoned.is_empty());
+    #[tokio::test(start_paused = true)]
+    async fn a_handled_signal_interrupts_no_call_but_a_wait_for_a_lock() {
+        for kind in [
+            RequestKind::Repeatable,
+            RequestKind::Unrepeatable,
+            RequestKind::Close { owner: 1 },
+            RequestKind::LockWait,
+        ] {
+            let (interrupts, signal) = (Interrupts::default(), Arc::<Signal>::default());
+            let _guard = interrupts
+                .insert(4, Waiting { signal: Some(signal.clone()), ..waiting(std::process::id(), kind) });
+            assert!(interrupts.interrupt(4) && !interrupts.interrupt(5));
+
+            sleep(100 * LEASE).await;
+            assert_eq!(interrupts.abort_for_ending(OUTAGE), []);
+            assert_eq!(signal.raised.load(Ordering::Acquire), kind == RequestKind::LockWait);
+            assert!(interrupts.complete(4));
+        }
     }
 
-    #[tokio::test]
-    async fn a_living_thread_waits_for_a_request_with_side_effects() {
-        let interrupts = Interrupts::default();
-        let _guard = interrupts.register(4, 0, Effect::Some, None);
-        let abort = interrupts.wait_for_abort(4, || 9 * INTERRUPT_TIMEOUT);
-        assert!(tokio::time::timeout(INTERRUPT_TIMEOUT + 3 * CHECK_INTERVAL, abort).await.is_err());
-        assert!(interrupts.complete(4));
+    #[tokio::test(start_paused = true)]
+    async fn an_invisible_caller_is_aborted_once_and_only_leases_after_a_signal() {
+        for (kind, errno) in
+            [(RequestKind::Repeatable, libc::EINTR), (RequestKind::Unrepeatable, libc::ETIMEDOUT)]
+        {
+            let interrupts = Interrupts::default();
+            let guard = interrupts.insert(4, waiting(INVISIBLE, kind));
+            sleep(100 * LEASE).await;
+            assert_eq!(interrupts.abort_for_ending(OUTAGE), []);
+
+            interrupts.interrupt(4);
+            sleep(LEASE).await;
+            assert_eq!(interrupts.abort_for_ending(OUTAGE), []);
+            sleep(LEASE).await;
+            assert_eq!(interrupts.abort_for_ending(OUTAGE), [(4, errno)]);
+            assert_eq!(interrupts.abort_for_ending(OUTAGE), []);
+
+            let late_write = Request::scope(Some(4), interrupts.unless_aborted(async { Ok(()) })).await;
+            assert_eq!(late_write.unwrap_err().code, ErrorCode::Interrupted);
+            assert!(!interrupts.complete(4), "the kernel ignores a later reply");
+            drop(guard);
+            assert!(interrupts.requests.lock().abandoned.is_empty());
+        }
     }
 
-    #[tokio::test]
-    async fn a_signal_is_received_before_and_after_the_wait() {
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_close_of_an_invisible_program_gets_the_full_time() {
         let interrupts = Interrupts::default();
-        let signal = Arc::new(Signal::default());
-        let _guard = interrupts.register(4, 0, Effect::Some, Some(signal.clone()));
-        let waiting = tokio::spawn({
-            let signal = signal.clone();
-            async move { signal.raised().await }
-        });
-        assert_eq!(interrupts.interrupt(4), InterruptTarget::Handled);
-        waiting.await.unwrap();
+        let close =
+            |unique, owner| interrupts.insert(unique, waiting(INVISIBLE, RequestKind::Close { owner }));
+        let _first = close(4, 1);
+        sleep(UNKNOWN_CALLER_LEASES * LEASE).await;
+        assert_eq!(interrupts.abort_for_ending(Contact { recovery: Recovery::Soft, ..OUTAGE }), []);
+        assert_eq!(interrupts.abort_for_ending(OUTAGE), [(4, libc::EINTR)]);
+
+        let _later = [close(6, 1), close(8, 2)];
+        sleep(INTERRUPT_TIMEOUT).await;
+        assert_eq!(interrupts.abort_for_ending(OUTAGE), [(6, libc::EINTR)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_for_a_lock_may_end_itself_before_it_is_aborted() {
+        let (interrupts, signal) = (Interrupts::default(), Arc::<Signal>::default());
+        let _guard = interrupts.insert(
+            4,
+            Waiting { signal: Some(signal.clone()), ..waiting(INVISIBLE, RequestKind::Repeatable) },
+        );
+        interrupts.interrupt(4);
+        sleep(UNKNOWN_CALLER_LEASES * LEASE).await;
+        assert_eq!(interrupts.abort_for_ending(OUTAGE), []);
         signal.raised().await;
+
+        sleep(2 * INTERRUPT_TIMEOUT).await;
+        assert_eq!(interrupts.abort_for_ending(OUTAGE), [(4, libc::EINTR)]);
     }
 
     #[test]
-    fn a_dying_thread_is_distinguished_from_a_living_one() {
-        assert!(!is_dying(std::process::id()));
-        assert!(!is_dying(0) && !is_dying(u32::MAX));
-        assert!(kill_is_pending("Name:\tx\nSigPnd:\t0000000000000100\nShdPnd:\t0000000000000000\n"));
-        assert!(kill_is_pending("SigPnd:\t0000000000000000\nShdPnd:\t0000000000000102\n"));
-        assert!(!kill_is_pending("SigPnd:\t0000000000000002\nShdPnd:\t0000000000000000\n"));
-        let interrupted = "SigPnd:\t0000000000000000\nShdPnd:\t0000000000002002\nSigBlk:\t";
-        assert!(is_pending(&format!("{interrupted}0000000000000000\n"), libc::SIGINT));
-        assert!(!is_pending(&format!("{interrupted}0000000000000002\n"), libc::SIGINT), "blocked");
-        assert!(!is_pending(interrupted, libc::SIGTERM) && !is_to_end(std::process::id()));
-        assert!(!is_exiting(""));
+    fn a_thread_is_killed_by_any_signal_that_it_does_not_survive() {
+        let fate = |signal: i32, treatment: &str| {
+            let mask = format!("{:016x}", 1u64 << (signal - 1));
+            Fate::of_status(&format!("VmSize:\t1 kB\nShdPnd:\t{mask}\n{treatment}:\t{mask}\n"))
+        };
+        for signal in [libc::SIGKILL, libc::SIGTERM, libc::SIGQUIT] {
+            assert_eq!(fate(signal, "SigPnd"), Fate::Killed);
+        }
+        for treatment in ["SigBlk", "SigIgn", "SigCgt"] {
+            assert_eq!(fate(libc::SIGHUP, treatment), Fate::Living);
+        }
+        assert_eq!(fate(libc::SIGTSTP, "SigPnd"), Fate::Living);
+
+        assert_eq!(Fate::of(std::process::id()), Fate::Living);
+        assert_eq!([Fate::of(INVISIBLE), Fate::of(u32::MAX)], [Fate::Unknown; 2]);
         let mut ended = std::process::Command::new("true").spawn().unwrap();
-        while !is_dying(ended.id()) {
+        while Fate::of(ended.id()) != Fate::Exiting {
             std::thread::sleep(Duration::from_millis(1));
         }
         ended.wait().unwrap();

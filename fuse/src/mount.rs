@@ -25,7 +25,7 @@ use crate::device::attach::{attach, fixed_options};
 use crate::device::init::Terms;
 use crate::housekeeping::{
     FOLLOW_INTERVAL, abort_overdue_requests, age_dentries, follow_open_files, forget_ended_processes,
-    release_deferred_locks, report_atimes, update_ledger,
+    release_deferred_locks, release_ending_programs, report_atimes, update_ledger,
 };
 use crate::http_status::HttpStatus;
 use crate::last_paths::LastPaths;
@@ -128,6 +128,7 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
     cairn_host::spawn(update_ledger(Arc::downgrade(&mount)));
     cairn_host::spawn(release_deferred_locks(Arc::downgrade(&mount)));
     cairn_host::spawn(forget_ended_processes(Arc::downgrade(&mount)));
+    cairn_host::spawn(release_ending_programs(Arc::downgrade(&mount)));
     cairn_host::spawn(age_dentries(Arc::downgrade(&mount)));
     cairn_host::spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     cairn_host::spawn(report_atimes(Arc::downgrade(&mount)));

@@ -364,6 +364,34 @@ fn a_program_can_be_killed_while_no_namenode_answers() {
     });
 }
 
+#[test]
+fn a_program_can_be_killed_in_any_call_while_no_datanode_answers() {
+    let Some(mounts) = TwoMounts::up_with("60", "nodelegate") else { return };
+    let start = |name: &str, flags: &str| {
+        let output = format!("of={}", text(&mounts.second.join(name)));
+        let mut command = Command::new("dd");
+        command.args(["if=/dev/zero", "count=1", &output, flags]).spawn().unwrap()
+    };
+    assert!(start("first", "conv=fsync").wait().unwrap().success());
+
+    let datanodes = ["dn1", "dn2", "dn3"].map(|name| mounts.cluster.pid(name) as libc::pid_t);
+    // SAFETY: the cluster's processes live until it is dropped.
+    let send = |signal| datanodes.map(|pid| unsafe { libc::kill(pid, signal) });
+    send(libc::SIGSTOP);
+    let mut programs =
+        [start("close", "conv=notrunc"), start("fsync", "conv=fsync"), start("write", "oflag=append")];
+    thread::sleep(A_WHILE);
+
+    for program in &mut programs {
+        assert!(program.try_wait().unwrap().is_none(), "it waits for the datanodes");
+        program.kill().unwrap();
+    }
+    mounts.wait_for("the programs to end", || {
+        programs.iter_mut().all(|program| program.try_wait().unwrap().is_some())
+    });
+    send(libc::SIGCONT);
+}
+
 /// The kernel closes inherited files during exec, and blocks access to the process until that is done.
 #[test]
 fn programs_that_are_started_while_no_namenode_answers_hold_nobody_up() {

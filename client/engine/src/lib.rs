@@ -42,3 +42,4 @@ pub use types::config::Config;
 pub use types::metadata::{FileType, Metadata, User};
 pub use types::metrics::Metrics;
 pub use types::object_record;
+pub use types::patience::Recovery;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use cairn_engine::Recovery;
 use cairn_engine::{Author, File};
 use cairn_proto::{ErrorCode, Result};
 
@@ -148,10 +149,24 @@ impl MountState {
                 || self.activity.writes_through.load(Ordering::Acquire))
             && self.cache.decide(handle.file.inode(), Event::CommitDue) == Decision::Commit
         {
-            self.commit_if_writing_through(handle).await?;
-            handle.file.leave().await?;
+            Box::pin(self.commit_pages(handle)).await?;
         }
         Ok(())
+    }
+
+    /// No signal ends a program's wait for its pages, so a hard mount leaves their commit to the background after the timeout.
+    async fn commit_pages(&self, handle: &FileHandle) -> Result<()> {
+        let committed = async {
+            self.commit_if_writing_through(handle).await?;
+            handle.file.leave().await
+        };
+
+        match self.cluster.recovery() {
+            Recovery::Soft => committed.await,
+            Recovery::Hard => {
+                tokio::time::timeout(self.cluster.operation_timeout(), committed).await.unwrap_or(Ok(()))
+            }
+        }
     }
 
     async fn write_data(
@@ -189,7 +204,14 @@ impl MountState {
             }
         } else {
             let author = if write.from_cache { Author::Mapping } else { Author::Thread(caller.pid) };
-            cache.as_ref().unwrap_or(&handle.file).written_by(author).write_at(write.offset, data).await?;
+            let file = cache.as_ref().unwrap_or(&handle.file).written_by(author);
+            let written = file.write_at(write.offset, data);
+            // Pages were acknowledged when the program stored them.
+            if write.from_cache {
+                written.await?
+            } else {
+                self.requests.interrupts.unless_aborted(written).await?
+            }
         }
 
         // A lock or earlier writes may have been lost meanwhile.

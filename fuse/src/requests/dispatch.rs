@@ -16,11 +16,11 @@ use cairn_engine::write_back::Request;
 use cairn_host::trace;
 use tokio::runtime::Handle;
 
-use super::execute::{effect, execute, is_unrepeatable};
+use super::execute::{execute, is_unrepeatable, kind_of};
 use crate::device::reply::Reply;
 use crate::device::request::{Header, Operation};
 use crate::device::{REQUEST_BYTES, Received};
-use crate::interrupts::{InterruptTarget, RequestGuard, Signal};
+use crate::interrupts::{RequestGuard, RequestKind, Signal};
 use crate::kernel_cache::Event;
 use crate::mount_state::MountState;
 
@@ -96,7 +96,12 @@ pub(crate) fn accept(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) 
                 mount.cache.directories.forget(node, count);
             }
         }
-        (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
+        (header, Operation::Interrupt { unique }) => {
+            if !mount.requests.interrupts.interrupt(unique) {
+                // The kernel sends the interrupt again, unless the request has been answered.
+                mount.device.answer(header.unique, Err(libc::EAGAIN));
+            }
+        }
         (header, operation) => begin(mount, runtime, (header, operation), message),
     }
     Ok(())
@@ -115,9 +120,9 @@ fn begin(
     (header, operation): (Header, Operation),
     message: &[u8],
 ) {
-    let (effect, is_close) = (effect(&operation), matches!(operation, Operation::Flush { .. }));
+    let kind = kind_of(&operation);
     let signal = matches!(operation, Operation::SetLock { .. }).then(Arc::<Signal>::default);
-    let lock_wait = signal.clone().filter(|_| matches!(operation, Operation::SetLock { wait: true, .. }));
+    let lock_wait = signal.clone().filter(|_| kind == RequestKind::LockWait);
     let lock_wait = lock_wait.map(|signal| (Bytes::copy_from_slice(message), signal));
     mount.activity.requests(lock_wait.is_some()).fetch_add(1, Ordering::SeqCst);
     if !header.is_resent() && !mount.activity.has_new_requests.load(Ordering::Relaxed) {
@@ -151,45 +156,7 @@ fn begin(
     };
     let user = header.caller.user().unwrap_or_else(|| rustix::process::geteuid().as_raw());
     serve(runtime, cairn_engine::for_user(user, Request::scope(Some(header.number()), executed)), || {
-        let Header { unique, caller, .. } = header;
-        let guard = mount.requests.interrupts.register(unique, caller.pid, effect, signal);
-        if is_close {
-            let (interrupts, cluster) = (mount.requests.interrupts.clone(), mount.cluster.clone());
-            let aborts =
-                async move { interrupts.wait_for_abort_of_close(unique, || cluster.silent_for()).await };
-            abort_if(mount, runtime, unique, aborts);
-        }
-        Some(guard)
-    });
-}
-
-/// Handles a signal to the thread that waits for the request `unique`.
-fn interrupt(mount: &MountState, runtime: &Handle, header: Header, unique: u64) {
-    match mount.requests.interrupts.interrupt(unique) {
-        // The kernel sends the interrupt again, unless the request has been answered.
-        InterruptTarget::Unknown => mount.device.answer(header.unique, Err(libc::EAGAIN)),
-        InterruptTarget::Handled => {}
-        InterruptTarget::Watch => {
-            let (interrupts, cluster) = (mount.requests.interrupts.clone(), mount.cluster.clone());
-            let aborts = async move { interrupts.wait_for_abort(unique, || cluster.silent_for()).await };
-            abort_if(mount, runtime, unique, aborts);
-        }
-    }
-}
-
-/// Answers the request with EINTR if `should_abort` returns true.
-fn abort_if(
-    mount: &MountState,
-    runtime: &Handle,
-    unique: u64,
-    should_abort: impl Future<Output = bool> + Send + 'static,
-) {
-    let device = mount.device.clone();
-    runtime.spawn(async move {
-        if should_abort.await {
-            tracing::info!(unique, "request interrupted by a signal");
-            device.answer(unique, Err(libc::EINTR));
-        }
+        Some(mount.requests.interrupts.register(header, kind, signal))
     });
 }
 

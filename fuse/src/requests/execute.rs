@@ -17,7 +17,7 @@ use super::errno::errno;
 use crate::credentials::Caller;
 use crate::device::reply::{Listing, Opened, Reply};
 use crate::device::request::{Change, Header, Lock, OP_NAMES, Operation};
-use crate::interrupts::{Effect, Signal};
+use crate::interrupts::{RequestKind, Signal};
 use crate::kernel_cache::ALL;
 use crate::locks::LockOwner;
 use crate::losses::ACCEPT_LOSS;
@@ -49,20 +49,23 @@ impl From<Error> for Failure {
     }
 }
 
-/// Returns whether an operation changes something.
-pub(super) fn effect(operation: &Operation) -> Effect {
+/// Returns how signals treat an operation.
+pub(super) fn kind_of(operation: &Operation) -> RequestKind {
     use Operation::*;
-    match operation {
-        Open { flags, .. } if flags & libc::O_TRUNC == 0 => Effect::None,
-        Lookup { .. }
-        | GetAttr { .. }
-        | ReadLink
-        | Read { .. }
-        | OpenDir { .. }
-        | ReadDir { .. }
-        | StatFs => Effect::None,
-        GetXattr { .. } | ListXattr { .. } | Access { .. } | GetLock(_) | Seek { .. } => Effect::None,
-        _ => Effect::Some,
+    match *operation {
+        Flush { owner, .. } => RequestKind::Close { owner },
+        SetLock { wait: true, .. } => RequestKind::LockWait,
+        Read { is_direct: true, .. } => RequestKind::Direct,
+        // An aborted write at an offset has been buffered, or never will be.
+        Write { write, .. } if !write.is_append() => {
+            if write.is_direct() {
+                RequestKind::Direct
+            } else {
+                RequestKind::Repeatable
+            }
+        }
+        _ if is_unrepeatable(operation) => RequestKind::Unrepeatable,
+        _ => RequestKind::Repeatable,
     }
 }
 

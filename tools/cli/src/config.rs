@@ -50,7 +50,7 @@ cairn_ops::settings! {
         namenodes: Vec<String> = Vec::new(), "";
         /// Directory with a user's certificate; turns on TLS (docs/security.md).
         tls: Option<PathBuf> = None, "";
-        /// Timeout of an operation, in seconds, including a change of leader; 60 unless set.
+        /// Timeout of an operation, in seconds, including a change of leader; 60 unless set. The calls of a mount have one only if it is set.
         operation_timeout_seconds: Option<u64> = None, "s";
         /// Number of open chunks that a client writes to at the same time; 2 unless set.
         lanes: Option<usize> = None, "";

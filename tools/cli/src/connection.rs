@@ -19,7 +19,7 @@ pub struct Connection {
     /// Directory with a certificate, which turns on TLS [default: CAIRN_TLS, then the configuration file]
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
-    /// Timeout of an operation while the cluster does not respond [default: 60]
+    /// Timeout of an operation while the cluster does not respond [default: 60; a mount's calls have none]
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub timeout: Option<Duration>,
     /// Log filter for stderr, such as info or cairn_engine=debug [default: RUST_LOG]

@@ -187,8 +187,11 @@ async fn answer(stream: UnixStream, served: Arc<Served>, mut stage: watch::Recei
         };
         let Ok(Some(request)) = request else { return };
         let reply = tokio::select! {
+            biased;
             reply = served.reply(&request) => reply,
             line = outcome(&mut stage) => break line,
+            // A commit can wait for as long as an outage lasts, and the number of connections is limited.
+            true = async { requests.get_mut().fill_buf().await.is_ok_and(<[u8]>::is_empty) } => return,
         };
         if writing.write_all(format!("{reply}\n").as_bytes()).await.is_err() {
             return;

@@ -9,7 +9,7 @@ use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
 use cairn_cli::role::{set, shutdown_by, start_tracing};
 use cairn_cli::signals::Signals;
-use cairn_engine::Cluster;
+use cairn_engine::{Cluster, Recovery};
 use cairn_fuse::{MountHandle, MountOptions};
 use cairn_host::sd_notify;
 use cairn_host::tls::Tls;
@@ -64,6 +64,22 @@ pub(super) fn client_config(
         bail!(Usage(format!("http: a mount under TLS shows its metrics on loopback only, not on {address}")));
     }
     Ok(config)
+}
+
+/// Returns what the calls of programs do in an outage: they wait, unless the user has set a timeout.
+fn recovery(connection: &Connection) -> Result<Recovery> {
+    let has_timeout =
+        connection.timeout.is_some() || connection.section()?.operation_timeout_seconds.is_some();
+    Ok(if has_timeout { Recovery::Soft } else { Recovery::Hard })
+}
+
+/// Applies `recovery` from now until the mount begins to end. So its start and its end always have the timeout.
+fn recover_while_serving(cluster: Cluster, recovery: Recovery, ending: Arc<Ending>) {
+    cluster.set_recovery(recovery);
+    cairn_host::spawn(async move {
+        ending.reached(Phase::Ending).await;
+        cluster.set_recovery(Recovery::Soft);
+    });
 }
 
 /// Returns the channel that becomes true when the process is to stop, and the signal at which it is to leave.
@@ -128,6 +144,7 @@ async fn serve_plan(plan: Plan, ready: fn()) -> Result<()> {
     let mut config = client_config(&connection, &options, &other_options)?;
     config.name = session_name(&config.name, &dir);
     let (owner, allow_other) = (succession::owner(&config), options.allow_other);
+    let recovery = recovery(&connection)?;
     let (cluster, mounted) = match inheritance {
         None => mount_anew(config, options).await?,
         Some(inheritance) => tokio::select! {
@@ -138,6 +155,7 @@ async fn serve_plan(plan: Plan, ready: fn()) -> Result<()> {
             }
         },
     };
+    recover_while_serving(cluster.clone(), recovery, ending.clone());
     let _http = match other_options.http {
         Some((address, names)) => {
             let names = AllowedHosts::new(names.iter().map(String::as_str));
@@ -213,6 +231,7 @@ async fn serve_plan(plan: Plan, ready: fn()) -> Result<()> {
             sleep(INTERVAL).await;
         }
         release_device();
+        cluster.set_recovery(Recovery::Soft);
         std::future::pending().await
     };
     let served = async {

@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::limits::SESSION_LEASE_MS;
 use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, control, data, fs};
 use futures::Stream;
@@ -29,6 +30,7 @@ use crate::open_files::client::Client;
 use crate::open_files::file::{self, File, Inode};
 use crate::types::config::Config;
 use crate::types::metrics::{Counters, Metrics};
+use crate::types::patience::Recovery;
 use crate::write_back::errseq::ErrSeqCursor;
 
 /// Time for which closing waits for the leader: a session that is not closed expires.
@@ -84,6 +86,7 @@ impl Cluster {
     /// left, until it expires.
     pub fn close(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
+            self.set_recovery(Recovery::Soft);
             let applied = self.client.namespace.delegations.wait_until_applied().await;
             let lost = self.client.take_unreported_error();
             let dirty = self.client.open_files.dirty().iter().filter(|file| file.needs_commit()).count();
@@ -246,6 +249,22 @@ impl Cluster {
     /// Returns the time for which an operation waits for a cluster that does not answer.
     pub fn operation_timeout(&self) -> Duration {
         self.client.config.operation_timeout
+    }
+
+    /// Sets what calls do after [`Cluster::operation_timeout`], including those that wait already. A new client is soft.
+    pub fn set_recovery(&self, recovery: Recovery) {
+        self.client.patience().set_recovery(recovery);
+    }
+
+    /// Returns what calls do after their timeout.
+    pub fn recovery(&self) -> Recovery {
+        self.client.patience().recovery()
+    }
+
+    /// Returns the lease of the session, or the default if there is none.
+    pub fn session_lease(&self) -> Duration {
+        let session = self.client.channel.live_session();
+        session.map_or(Duration::from_millis(SESSION_LEASE_MS), |session| session.lease())
     }
 
     /// Makes all calls of a new client as this user, as a user's certificate does. For the simulation, which has no TLS.

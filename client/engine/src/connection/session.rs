@@ -109,6 +109,10 @@ impl Session {
         self.expired() || now.saturating_duration_since(numbers.renewed) > numbers.lease / 2
     }
 
+    pub(crate) fn lease(&self) -> Duration {
+        self.numbers().lease
+    }
+
     /// Returns the interval between renewals.
     pub(crate) fn renewal_interval(&self) -> Duration {
         self.numbers().lease / 6

@@ -1,10 +1,8 @@
 //! The limit of memory for written bytes, over all files.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cairn_proto::limits::MAX_PAYLOAD;
-use cairn_proto::{ErrorCode, Result};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Bytes that may still be buffered. Clones share them.
@@ -31,15 +29,9 @@ impl DirtyLimit {
         self.bytes.try_acquire_many(bytes as u32).map(SemaphorePermit::forget).is_ok()
     }
 
-    /// Acquires `bytes`, and waits until enough are released, at most for `timeout`.
-    pub(crate) async fn take(&self, bytes: u64, timeout: Duration) -> Result<()> {
-        match tokio::time::timeout(timeout, self.bytes.acquire_many(bytes as u32)).await {
-            Ok(Ok(taken)) => {
-                taken.forget();
-                Ok(())
-            }
-            _ => Err(ErrorCode::Timeout.because("written data does not drain to the datanodes")),
-        }
+    /// Acquires `bytes`, and waits until enough are released.
+    pub(crate) async fn take(&self, bytes: u64) {
+        self.bytes.acquire_many(bytes as u32).await.expect("the semaphore is never closed").forget();
     }
 
     /// Releases acquired bytes.

@@ -44,12 +44,13 @@ use std::time::Duration;
 use cairn_proto::{ErrorCode, Result, fs};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::connection::session::Session;
 use crate::metadata_cache::inode_table::InodeTable;
 use crate::metadata_cache::loans::LOAN_LAPSE;
 use crate::quota::Reservations;
+use crate::types::patience::Patience;
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::{ErrSeq, ErrSeqCursor};
 pub(crate) use buffered_files::{BufferedFile, BufferedFiles, commit_each};
@@ -73,7 +74,7 @@ const MAX_RECALLED: usize = 4096;
 /// Everything delegated to this client.
 pub(crate) struct Delegations {
     enabled: bool,
-    timeout: Duration,
+    patience: Patience,
     began: Instant,
     state: Mutex<State>,
     open_files: Arc<dyn BufferedFiles>,
@@ -191,14 +192,14 @@ impl Delegations {
     /// Starts without delegations. `enabled`: the client asks for those of directories that it creates.
     pub(crate) fn new(
         enabled: bool,
-        timeout: Duration,
+        patience: Patience,
         open_files: Arc<dyn BufferedFiles>,
         inodes: Arc<InodeTable>,
         write_back: Arc<WriteBack>,
     ) -> Delegations {
         Delegations {
             enabled,
-            timeout,
+            patience,
             began: Instant::now(),
             state: Mutex::new(State { tree: LocalNamespace::new(inodes), write_back, ..State::default() }),
             open_files,
@@ -310,7 +311,7 @@ impl Delegations {
         cause: &str,
         mut wait: impl FnMut(&State) -> bool,
     ) -> Result<()> {
-        let deadline = Instant::now() + self.timeout;
+        let deadline = self.patience.deadline();
         loop {
             // Before the check: it receives each `notify_waiters` from now on.
             let notified = notify.notified();
@@ -318,8 +319,7 @@ impl Delegations {
                 return Ok(());
             }
             // The end of a session is not signalled, so check now and then.
-            let next_check = deadline.min(Instant::now() + Duration::from_millis(500));
-            if timeout_at(next_check, notified).await.is_err() && Instant::now() >= deadline {
+            if self.patience.wait(deadline, timeout(Duration::from_millis(500), notified)).await.is_none() {
                 return Err(ErrorCode::Timeout.because(cause));
             }
         }

@@ -32,7 +32,7 @@ impl Namespace {
         Namespace {
             delegations: Arc::new(Delegations::new(
                 config.delegate,
-                config.operation_timeout,
+                channel.patience().clone(),
                 Arc::clone(&open_files),
                 Arc::clone(channel.inodes()),
                 Arc::clone(channel.write_back()),

@@ -9,7 +9,7 @@ use cairn_proto::limits::MAX_DELEGATED_OPS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use prost::Message;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::revocation::Acknowledged;
 use super::{ClosedFile, Delegations, Namespace, State, joined_commits};
@@ -277,10 +277,10 @@ impl Delegations {
         let (reply, outcome) = oneshot::channel();
         self.lock().push_back(Ops { ops, part }, None, Some(reply));
         self.hurry(u64::MAX);
-        match timeout(self.timeout, outcome).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(ErrorCode::SessionExpired.because("its delegated operations are lost")),
-            Err(_) => Err(ErrorCode::Timeout.because("delegated operations are not applied")),
+        match self.patience.wait(self.patience.deadline(), outcome).await {
+            Some(Ok(result)) => result,
+            Some(Err(_)) => Err(ErrorCode::SessionExpired.because("its delegated operations are lost")),
+            None => Err(ErrorCode::Timeout.because("delegated operations are not applied")),
         }
     }
 

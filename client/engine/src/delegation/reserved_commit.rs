@@ -136,10 +136,10 @@ impl Delegations {
         if !may_be_limited {
             return self.perform(commit.into_ops()).await;
         }
-        let (session, deadline) = (self.lock().session.clone(), Instant::now() + self.timeout);
+        let (session, deadline) = (self.lock().session.clone(), self.patience.deadline());
         loop {
             match self.perform(commit.clone().into_ops()).await {
-                Err(error) if error.code == ErrorCode::Delegated && Instant::now() >= deadline => {
+                Err(error) if error.code == ErrorCode::Delegated && self.patience.is_over(deadline) => {
                     return Err(ErrorCode::Timeout.because(error.detail));
                 }
                 Err(error) if error.code == ErrorCode::Delegated => tokio::time::sleep(RECALL_DELAY).await,

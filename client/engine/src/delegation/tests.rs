@@ -41,7 +41,8 @@ proptest! {
 
 fn without_files() -> Delegations {
     let files = Arc::new(crate::open_files::table::OpenFiles::default());
-    Delegations::new(true, Duration::from_secs(30), files, Arc::default(), Arc::default())
+    let patience = crate::types::patience::Patience::new(Duration::from_secs(30));
+    Delegations::new(true, patience, files, Arc::default(), Arc::default())
 }
 
 #[tokio::test]

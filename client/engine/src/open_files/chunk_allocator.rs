@@ -61,7 +61,10 @@ impl ChunkAllocator for NamenodeAllocator {
             };
             let session = self.channel.session().await?;
             let op = fs::mutation::Op::Allocate(ask);
-            match self.channel.mutate_in(&session, &fs::Cred::root(), op).await? {
+            // After a timeout, the lane passes its appends to chains that have room.
+            let root = fs::Cred::root();
+            let allocated = self.channel.mutate_in(&session, &root, op);
+            match self.channel.patience().step("allocating a chunk", allocated).await? {
                 fs::outcome::Result::Allocated(fs::ChunkAllocated { chunk: Some(info) })
                     if !info.replicas.is_empty() =>
                 {
@@ -85,7 +88,7 @@ impl ChunkAllocator for NamenodeAllocator {
                     Durable::All => length,
                     // Datanodes that count as dead may return with what they have synced.
                     Durable::UpTo(left) => left.max(synced),
-                    Durable::Unknown => {
+                    Durable::Unknown(_) => {
                         let detail = format!("chunk {chunk}: no datanode says how long it is");
                         return Err(ErrorCode::Unavailable.because(detail));
                     }

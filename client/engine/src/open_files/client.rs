@@ -23,6 +23,7 @@ use crate::open_files::table::OpenFiles;
 use crate::quota::Reservations;
 use crate::types::config::Config;
 use crate::types::metrics::Counters;
+use crate::types::patience::Patience;
 use crate::write_back::window::Window;
 
 /// Interval between checks for writes that are due to be committed.
@@ -159,8 +160,26 @@ impl Client {
         }
         // Buffered bytes of other files would otherwise hold the memory for ever.
         self.open_files.dirty().into_iter().for_each(|file| file.push());
-        let taken = self.dirty_limit.take(bytes, self.config.operation_timeout).await;
-        taken.map_err(|late| self.lanes.full().unwrap_or(late))
+
+        // The same future throughout, which keeps its place among the waiting writes.
+        let mut taken = std::pin::pin!(self.dirty_limit.take(bytes));
+        while tokio::time::timeout(self.config.operation_timeout, &mut taken).await.is_err() {
+            self.check_late_write("written data does not drain to the datanodes")?;
+        }
+        Ok(())
+    }
+
+    /// Fails a write that has waited for room in a buffer until its timeout. A hard client waits on, unless the disks are full.
+    pub(crate) fn check_late_write(&self, cause: &str) -> Result<()> {
+        match self.lanes.full() {
+            Some(full) => Err(full),
+            None if self.patience().is_hard() => Ok(()),
+            None => Err(ErrorCode::Timeout.because(cause)),
+        }
+    }
+
+    pub(crate) fn patience(&self) -> &Patience {
+        self.channel.patience()
     }
 
     /// Releases the bytes that [`Client::reserve_bytes`] has acquired.

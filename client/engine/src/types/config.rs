@@ -15,7 +15,7 @@ pub struct Config {
     pub host: String,
     /// The user for whom calls with root's credentials are counted, outside of [`crate::for_user`]: that of this process.
     pub user: u32,
-    /// Timeout of an operation, through leader changes and failing datanodes.
+    /// Timeout of an operation, through leader changes and failing datanodes; see [`crate::Cluster::set_recovery`].
     pub operation_timeout: Duration,
     /// Maximum number of bytes that a lane has sent and that are not acknowledged; up to four times as many if the round
     /// trip is long. A file that is written sequentially changes its lane after half as many at the earliest.

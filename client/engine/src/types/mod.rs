@@ -6,4 +6,5 @@ pub(crate) mod messages;
 pub(crate) mod metadata;
 pub(crate) mod metrics;
 pub mod object_record;
+pub(crate) mod patience;
 pub(crate) mod temporary_name;

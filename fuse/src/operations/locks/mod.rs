@@ -116,7 +116,7 @@ impl MountState {
         let flush = with_deadline(deadline, self.flush_locked(&handle, request, thread));
         let (lack_of_room, flushed) = match request.range.mode() {
             LockMode::Exclusive => (None, Ok(())),
-            LockMode::Shared => (flush.await?, Ok(())),
+            LockMode::Shared => (self.requests.interrupts.unless_aborted(flush).await?, Ok(())),
             LockMode::Unlocked => match flush.await {
                 // The lock stays while a later commit could put bytes over those of the next holder. Lost bytes cannot.
                 Err(error) if is_in_doubt(&error) || self.has_covered_writes(request.owner) => {

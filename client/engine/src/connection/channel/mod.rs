@@ -27,7 +27,7 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::connection::released_chunks::ReleasedChunks;
 use crate::connection::response_timer::ResponseTimer;
@@ -38,6 +38,7 @@ use crate::types::backoff::Backoff;
 use crate::types::config::Config;
 use crate::types::messages::{by_number, extract};
 use crate::types::metrics::Counters;
+use crate::types::patience::Patience;
 use crate::write_back::{WriteBack, request};
 use features::Features;
 use inode_leases::InodeLeases;
@@ -62,6 +63,7 @@ pub(crate) struct Channel {
 /// State that callers and the stream task share.
 struct ChannelState {
     config: Config,
+    patience: Patience,
     counters: Arc<Counters>,
     namenodes: Namenodes,
     session: Mutex<Option<Arc<Session>>>,
@@ -112,6 +114,11 @@ enum Kind {
 }
 
 impl Pending {
+    /// Returns whether the call is to be dropped. One that no caller awaits, such as a renewal, is so on a hard client, too.
+    fn is_overdue(&self, now: Instant, patience: &Patience) -> bool {
+        self.deadline <= now && (self.reply.is_closed() || !patience.is_hard())
+    }
+
     /// Returns whether the client asks for a lease on the answer.
     fn wants_lease(&self) -> bool {
         self.cred.uid == 0
@@ -174,6 +181,7 @@ impl Channel {
         }
         let shared = Arc::new(ChannelState {
             traffic: Traffic::new(config.user),
+            patience: Patience::new(config.operation_timeout),
             config,
             counters,
             namenodes,
@@ -200,6 +208,10 @@ impl Channel {
 
     pub(crate) fn namenodes(&self) -> &Namenodes {
         &self.shared.namenodes
+    }
+
+    pub(crate) fn patience(&self) -> &Patience {
+        &self.shared.patience
     }
 
     /// Returns the counts and limits of the users.
@@ -396,8 +408,8 @@ impl Channel {
                 self.queue.send(pending).await.ok()?;
                 answer.await.ok()
             };
-            let result = match timeout_at(deadline, wait).await {
-                Ok(Some(result)) => result,
+            let result = match self.shared.patience.wait(deadline, wait).await {
+                Some(Some(result)) => result,
                 _ => Err(self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout)),
             };
             timer.done(name, since.elapsed(), result.is_err());

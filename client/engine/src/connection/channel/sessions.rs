@@ -20,8 +20,8 @@ impl Channel {
     /// Returns the session, opened now if there is none, within the timeout of an operation.
     pub(crate) async fn session_in_time(&self) -> Result<Arc<Session>> {
         let timeout = self.shared.config.operation_timeout;
-        let late = |_| self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout);
-        tokio::time::timeout(timeout, self.session()).await.map_err(late)?
+        let late = || self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout);
+        self.patience().wait(self.patience().deadline(), self.session()).await.ok_or_else(late)?
     }
 
     /// Opens a session if there is none, and never another: when the cluster ends it, this client changes nothing any more.

@@ -276,7 +276,7 @@ impl StreamTask {
     }
 
     fn accept(&mut self, mut pending: Pending) {
-        if pending.deadline <= Instant::now() {
+        if pending.is_overdue(Instant::now(), &self.shared.patience) {
             return;
         }
         if let Some(session) = pending.kind.session()
@@ -446,8 +446,10 @@ impl StreamTask {
     }
 
     fn sweep(&mut self) {
-        let now = Instant::now();
-        for (_, flight) in self.unanswered.extract_if(.., |_, flight| flight.pending.deadline <= now) {
+        let (now, patience) = (Instant::now(), &self.shared.patience);
+        for (_, flight) in
+            self.unanswered.extract_if(.., |_, flight| flight.pending.is_overdue(now, patience))
+        {
             flight.pending.log_end(None);
         }
     }

@@ -42,7 +42,7 @@ pub(crate) use lane_pools::LanePools;
 pub(crate) use own_lanes::OwnLanes;
 pub(crate) use piece::Append;
 pub(crate) use record::UnplacedCommit;
-pub(crate) use replica_sync::{Durable, ReplicaSync, counted, is_in_stripe};
+pub(crate) use replica_sync::{Durable, ReplicaSync, counted, is_in_stripe, setback_of};
 
 /// Range of a chunk that holds appended bytes, acknowledged by every replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use cairn_proto::{ErrorCode, Result, fs};
 
 use crate::connection::channel::Channel;
 use crate::data_path::read::Pool;
+use crate::types::patience::Setback;
 
 /// Syncs the replicas of a chunk on their datanodes.
 pub(crate) struct ReplicaSync {
@@ -22,7 +23,7 @@ pub(crate) enum Durable {
     /// No datanode has more than this many bytes: the rest is lost.
     UpTo(u64),
     /// A datanode that may have more does not answer.
-    Unknown,
+    Unknown(Setback),
 }
 
 impl ReplicaSync {
@@ -74,8 +75,16 @@ fn durable(stats: &[Result<StatReplicaReply>], end: u64) -> Durable {
     } else if !stats.is_empty() && stats.iter().all(answers) {
         Durable::UpTo(longest)
     } else {
-        Durable::Unknown
+        Durable::Unknown(setback_of(stats))
     }
+}
+
+/// Returns why the answers of the replicas that count have not sufficed.
+pub(crate) fn setback_of(stats: &[Result<StatReplicaReply>]) -> Setback {
+    let is_away = |stat: &Result<StatReplicaReply>| {
+        stat.as_ref().is_err_and(|error| Setback::of(error) == Setback::Outage)
+    };
+    if stats.iter().any(is_away) { Setback::Outage } else { Setback::Fault }
 }
 
 #[cfg(test)]
@@ -88,10 +97,10 @@ mod tests {
         let fails = |code: ErrorCode| Err(code.into());
         assert_eq!(durable(&[has(7), has(3)], 7), Durable::All);
         assert_eq!(durable(&[has(7), fails(ErrorCode::Unavailable)], 7), Durable::All);
-        assert_eq!(durable(&[has(3), fails(ErrorCode::Unavailable)], 7), Durable::Unknown);
-        assert_eq!(durable(&[has(3), fails(ErrorCode::Unverified)], 7), Durable::Unknown);
+        assert_eq!(durable(&[has(3), fails(ErrorCode::Unavailable)], 7), Durable::Unknown(Setback::Outage));
+        assert_eq!(durable(&[has(3), fails(ErrorCode::Unverified)], 7), Durable::Unknown(Setback::Outage));
         assert_eq!(durable(&[has(3), has(5), fails(ErrorCode::ChunkNotFound)], 7), Durable::UpTo(5));
-        assert_eq!(durable(&[], 7), Durable::Unknown);
+        assert_eq!(durable(&[], 7), Durable::Unknown(Setback::Fault));
     }
 
     #[test]

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::error::RetryAction;
 use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::{Instant, timeout};
@@ -346,7 +347,12 @@ impl Client {
     pub(super) async fn promise(&self, lane: &Lane, bytes: u64) -> Result<Option<Promise>> {
         match lane.try_promise(bytes) {
             Some(promise) => Ok(Some(promise)),
-            None => Box::pin(self.wait_for_grant(lane, bytes)).await,
+            None => loop {
+                match Box::pin(self.wait_for_grant(lane, bytes)).await {
+                    Err(error) if is_outage(&error) && self.patience().is_hard() => {}
+                    granted => return granted,
+                }
+            },
         }
     }
 
@@ -365,4 +371,9 @@ impl Client {
             }
         }
     }
+}
+
+/// Returns whether a lane has refused a grant only because its deadline has passed.
+fn is_outage(error: &Error) -> bool {
+    error.code.reaction() != RetryAction::Fail
 }

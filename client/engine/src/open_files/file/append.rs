@@ -271,7 +271,8 @@ impl Client {
 
     async fn place_and_persist(&self, key: LaneKey, origin: Origin, data: Bytes) -> Result<Vec<ChunkRange>> {
         let mut places = self.place(key, origin, data.clone()).await?;
-        if let Err(error) = self.persist(&consecutive_extents(&places)).await {
+        let extents = consecutive_extents(&places);
+        if let Err(error) = self.patience().step("syncing a chunk", self.persist(&extents)).await {
             // The datanodes are gone, or a disk failed to sync these bytes: append them to another chunk.
             tracing::debug!(%error, "bytes not synced; appending them again");
             places = self.place(key, origin, data).await?;
@@ -299,7 +300,7 @@ impl Client {
     ) -> Result<Vec<ChunkRange>> {
         let is_lasting = space.is_none();
         let patience = if is_lasting { NO_TIMEOUT } else { self.config.operation_timeout };
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + if self.patience().is_hard() { NO_TIMEOUT } else { patience };
         let mut waiting = Vec::new();
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(MAX_PAYLOAD));
@@ -324,10 +325,10 @@ impl Client {
         let mut all: Vec<ChunkRange> = Vec::new();
         for places in waiting {
             // The lane fails an append after its deadline; a lane that was paused may take longer.
-            match tokio::time::timeout(patience * 2, places).await {
-                Ok(Ok(places)) => all.extend(places?),
-                Ok(Err(_)) => return Err(ErrorCode::Unavailable.because("the lane was closed")),
-                Err(_) => return Err(ErrorCode::Timeout.because("appending to a chunk")),
+            match self.patience().wait(Instant::now() + patience * 2, places).await {
+                Some(Ok(places)) => all.extend(places?),
+                Some(Err(_)) => return Err(ErrorCode::Unavailable.because("the lane was closed")),
+                None => return Err(ErrorCode::Timeout.because("appending to a chunk")),
             }
         }
         Ok(all)

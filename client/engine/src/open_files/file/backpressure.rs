@@ -48,7 +48,7 @@ impl Client {
             if !must_wait() {
                 return Ok(());
             }
-            if Instant::now() >= *deadline.get_or_insert(Instant::now() + self.config.operation_timeout) {
+            if self.patience().is_over(*deadline.get_or_insert(self.patience().deadline())) {
                 return Err(
                     ErrorCode::Timeout.because("earlier writes are not stored yet; see `cairn status`")
                 );

@@ -183,11 +183,12 @@ impl Inode {
         let is_timeout = |error: &Error| !error.code.is_final() && error.code != ErrorCode::NoSpace;
         loop {
             let epoch = channel.epoch();
-            let result = step().await;
+            let result = channel.patience().step("storing a closed file", step()).await;
             if !result.as_ref().is_err_and(is_timeout) || !place.is_awaited() {
                 return result;
             }
-            let has_leader = !Box::pin(channel.stats()).await.as_ref().is_err_and(is_timeout);
+            let stats = Box::pin(channel.patience().step("asking the leader", channel.stats())).await;
+            let has_leader = !stats.as_ref().is_err_and(is_timeout);
             if has_leader && channel.epoch() == epoch {
                 return result;
             }

@@ -12,7 +12,7 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Inode;
-use crate::data_path::write::{ChunkRange, counted, is_in_stripe};
+use crate::data_path::write::{ChunkRange, counted, is_in_stripe, setback_of};
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;
 
@@ -173,7 +173,7 @@ impl Client {
         if self.durable.knows(chunk) || self.lanes.sync(chunk, length).await {
             return Ok(true);
         }
-        let deadline = tokio::time::Instant::now() + self.config.operation_timeout;
+        let mut attempts = self.patience().attempts();
         let mut backoff = Backoff::new();
         loop {
             let info = match self.channel.chunk(chunk).await {
@@ -197,7 +197,7 @@ impl Client {
                 }
                 return Ok(true);
             }
-            if tokio::time::Instant::now() >= deadline {
+            if attempts.give_up_after(setback_of(&stats)) {
                 let detail = format!("chunk {chunk} is not on all its disks");
                 return Err(ErrorCode::Timeout.because(detail));
             }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use cairn_proto::Result;
 use cairn_proto::limits::MAX_PAYLOAD;
-use cairn_proto::{ErrorCode, Result};
 use tokio::time::Instant;
 
 use super::inode::State;
@@ -49,8 +49,7 @@ impl Client {
                 return Ok(Logged { bytes, request });
             }
             if since.get_or_insert_with(Instant::now).elapsed() >= self.config.operation_timeout {
-                let late = || ErrorCode::Timeout.because("earlier writes are not committed");
-                return Err(self.lanes.full().unwrap_or_else(late));
+                self.check_late_write("earlier writes are not committed")?;
             }
             tokio::time::sleep(delay).await;
             delay = ROOM_DELAY.1.min(delay + delay / 4);

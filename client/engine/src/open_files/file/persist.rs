@@ -6,7 +6,6 @@
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
-use tokio::time::Instant;
 
 use super::durable::{SYNCS_AT_ONCE, chunk_ends};
 use crate::data_path::write::Durable;
@@ -30,7 +29,7 @@ impl Client {
         if self.lanes.sync(chunk, end).await {
             return Ok(());
         }
-        let deadline = Instant::now() + self.config.operation_timeout;
+        let mut attempts = self.patience().attempts();
         let mut backoff = Backoff::new();
         loop {
             match self.replica_sync.sync(chunk, end).await? {
@@ -42,11 +41,11 @@ impl Client {
                     );
                     return Err(ErrorCode::Io.because(detail));
                 }
-                Durable::Unknown if Instant::now() >= deadline => {
+                Durable::Unknown(setback) if attempts.give_up_after(setback) => {
                     let detail = format!("chunk {chunk}: no datanode that has its last bytes answers");
                     return Err(ErrorCode::Timeout.because(detail));
                 }
-                Durable::Unknown => tokio::time::sleep(backoff.pause()).await,
+                Durable::Unknown(_) => tokio::time::sleep(backoff.pause()).await,
             }
         }
     }

@@ -17,6 +17,7 @@ use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table;
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;
+use crate::types::patience::Setback;
 
 /// Maximum number of pieces of one read that are fetched at the same time.
 const MAX_PARALLEL_READS: usize = 32;
@@ -38,6 +39,15 @@ enum Source {
     Chunk(ChunkRead),
 }
 
+impl Source {
+    /// Returns whether the leader has declared all datanodes with these bytes dead. Those that compute the bytes of a coded chunk
+    /// do not count: they are alive even if too many shards are lost.
+    fn is_dead(&self) -> bool {
+        let Source::Chunk(ChunkRead { replicas: Some(replicas), .. }) = self else { return false };
+        replicas.iter().all(|replica| replica.stripe.is_some() || replica.liveness() == fs::Liveness::Dead)
+    }
+}
+
 /// One read of a chunk; it may serve many sources.
 #[derive(Clone)]
 struct ChunkRead {
@@ -50,7 +60,7 @@ struct ChunkRead {
 impl Inode {
     pub(super) async fn read_at(&self, reader: &File, offset: u64, length: u64) -> Result<Bytes> {
         let mut is_noted = false;
-        let deadline = Instant::now() + self.client.config.operation_timeout;
+        let mut attempts = self.client.patience().attempts();
         let length = length.min(MAX_READ);
         let mut backoff = Backoff::new();
         let mut failed: Option<Error> = None;
@@ -61,30 +71,34 @@ impl Inode {
             if planned.is_ok() && !std::mem::replace(&mut is_noted, true) {
                 reader.window.advance(reader, offset, length);
             }
-            let error = match planned {
+            let has_dead_source = planned.iter().flatten().any(Source::is_dead);
+            let (error, is_last) = match planned {
                 Ok(sources) => match self.client.fetch(sources, &reader.window).await {
                     Ok(bytes) => return Ok(bytes),
                     // Chunks are moved and deleted; a new layout has their current places.
                     Err(error) => {
+                        let setback = if has_dead_source { Setback::Fault } else { Setback::of(&error) };
+                        let is_last = attempts.give_up_after(setback);
                         self.state().layout.clear();
                         missing_since = match error.code {
                             ErrorCode::OutOfRange => missing_since.or_else(|| Some(Instant::now())),
                             _ => None,
                         };
                         failed = Some(error.clone());
-                        error
+                        (error, is_last)
                     }
                 },
                 Err(at) => {
                     self.fetch_layout(&reader.cred, at).await?;
-                    if Instant::now() < deadline {
+                    if !attempts.give_up_after(Setback::Fault) {
                         continue;
                     }
-                    failed.clone().unwrap_or_else(|| ErrorCode::Timeout.because("its layout keeps changing"))
+                    let changing = || ErrorCode::Timeout.because("its layout keeps changing");
+                    (failed.clone().unwrap_or_else(changing), true)
                 }
             };
             let is_lost = missing_since.is_some_and(|since: Instant| since.elapsed() >= LOST_TIMEOUT);
-            if is_lost || Instant::now() >= deadline {
+            if is_lost || is_last {
                 return Err(Error { detail: format!("inode {}: {}", self.number(), error.detail), ..error });
             }
             tokio::time::sleep(backoff.pause()).await;

@@ -16,6 +16,7 @@ use crate::{Cluster, Config, File};
 mod claims;
 mod delegation_ends;
 mod memory;
+mod outages;
 mod overlapping_rewrites;
 mod policies;
 mod recorded_sync;

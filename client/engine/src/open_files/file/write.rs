@@ -9,7 +9,7 @@ use cairn_proto::limits::{MAX_FILE_SIZE, MAX_PAYLOAD};
 use cairn_proto::{ErrorCode, Result};
 use futures::future::BoxFuture;
 use parking_lot::MutexGuard;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::admit::Admission;
 use super::inode::State;
@@ -82,7 +82,12 @@ impl File {
     }
 
     async fn write_piece(&self, at: u64, piece: Bytes, completes: Option<u64>) -> Result<()> {
-        let mut admission = self.admit(Some(at), piece.len() as u64, true).await?;
+        let admitted = self.admit(Some(at), piece.len() as u64, true);
+        let mut admission = match self.descriptor.writes_pages() {
+            // No signal ends a program's wait for its pages, so they are soon kept without a grant.
+            true => Box::pin(self.inode.client.patience().step("admitting pages", admitted)).await?,
+            false => admitted.await?,
+        };
         match admission.promise.take() {
             None if !self.inode.state().conditions.is_ordered() => {
                 self.write_checked(at, piece, admission, completes).await
@@ -317,7 +322,7 @@ impl Inode {
             if self.state().in_flight.range(..until).next().is_none() {
                 return Ok(());
             }
-            let _ = timeout_at(deadline.min(Instant::now() + SPACE_CHECK_INTERVAL), append_done).await;
+            let _ = timeout(SPACE_CHECK_INTERVAL, append_done).await;
             // Lasting appends wait for free space, but this caller gets the error. Other files may lack space
             // while the appends waited for here are on their way into a chunk.
             if let Some(full) = self.client.lanes.full_since(began)
@@ -325,7 +330,7 @@ impl Inode {
             {
                 return Err(full);
             }
-            if Instant::now() >= deadline {
+            if self.client.patience().is_over(deadline) {
                 return Err(ErrorCode::Timeout.because(format!("writing inode {}", self.number())));
             }
         }

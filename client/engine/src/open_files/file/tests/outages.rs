@@ -1,0 +1,75 @@
+//! A hard client in outages that are longer than its timeout.
+
+use super::*;
+use crate::Recovery;
+
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Connects with a timeout that no call could meet on a busy machine, were it soft.
+async fn hard_client(group: &Group) -> Cluster {
+    let (stall_timeout, read_timeout) = (Duration::from_millis(200), TIMEOUT);
+    let config = Config { stall_timeout, read_timeout, exclude_for: Duration::ZERO, ..Config::default() };
+    loop {
+        let namenodes = group.addresses.clone();
+        if let Ok(cluster) =
+            Cluster::connect(Config { namenodes, operation_timeout: TIMEOUT, ..config.clone() }).await
+        {
+            cluster.keep_losses(|_, _| {});
+            cluster.set_recovery(Recovery::Hard);
+            return cluster;
+        }
+    }
+}
+
+#[tokio::test]
+async fn reads_writes_appends_and_syncs_wait_for_the_datanodes() {
+    let (group, datanodes) = small_cluster().await;
+    let stored =
+        group.client().await.put_small(&root(), ask("old"), "old".into(), None, false).await.unwrap();
+    let cluster = hard_client(&group).await;
+    let (old, new, log) =
+        (cluster.open(&root(), stored), make(&cluster, "new").await, make(&cluster, "log").await);
+
+    set_fault(&datanodes, FaultMode::Frozen);
+    let write = async {
+        new.write_at(0, "new".into()).await?;
+        new.sync().await
+    };
+    let outage = async {
+        tokio::time::sleep(6 * TIMEOUT).await;
+        set_fault(&datanodes, FaultMode::Well);
+    };
+    let (read, written, appended, ()) =
+        tokio::join!(old.read_at(0, 3), write, log.append("line".into()), outage);
+
+    assert_eq!(read.unwrap(), "old");
+    assert_eq!((written.unwrap().size, appended.unwrap()), (3, 0));
+}
+
+#[tokio::test]
+async fn a_call_waits_for_the_leader_until_the_client_turns_soft() {
+    let (group, _datanodes) = small_cluster().await;
+    let cluster = hard_client(&group).await;
+    (0..group.addresses.len()).for_each(|index| group.freeze(index));
+
+    let cred = root();
+    let mut stat = Box::pin(cluster.stat(&cred, at(ROOT_INODE, "f"), false));
+    assert!(tokio::time::timeout(3 * TIMEOUT, &mut stat).await.is_err());
+    cluster.set_recovery(Recovery::Soft);
+    assert!(!stat.await.unwrap_err().code.is_final());
+}
+
+#[tokio::test]
+async fn damaged_replicas_and_full_disks_are_no_outage() {
+    let (group, datanodes) = small_cluster().await;
+    let stored =
+        group.client().await.put_small(&root(), ask("old"), "old".into(), None, false).await.unwrap();
+    let cluster = hard_client(&group).await;
+
+    group.fill(true);
+    let refused = make(&cluster, "new").await.write_at(0, "new".into()).await;
+    assert_eq!(refused.unwrap_err().code, ErrorCode::NoSpace);
+
+    set_fault(&datanodes, FaultMode::Rotten);
+    assert_eq!(cluster.open(&root(), stored).read_at(0, 3).await.unwrap_err().code, ErrorCode::Corrupt);
+}
