@@ -35,6 +35,9 @@ fn main() {
         .boxed(".cairn.fs.v1.ClusterStatus.compaction")
         .boxed(".cairn.fs.v1.Mutation.op.change_authority")
         .boxed(".cairn.fs.v1.Outcome.result.delegated_tree")
+        .boxed(".cairn.fs.v1.Mutation.op.revoke_state")
+        .boxed(".cairn.fs.v1.Outcome.result.revocations")
+        .boxed(".cairn.store.v1.Inode.revoked")
         // Keys of ordered maps.
         .type_attribute(".cairn.fs.v1.Classes", "#[derive(PartialOrd, Ord)]")
         .type_attribute(".cairn.fs.v1.Tiering", "#[derive(PartialOrd, Ord)]")

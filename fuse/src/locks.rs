@@ -75,6 +75,11 @@ impl OwnerLocks {
     fn exclusive(&self) -> Option<&LockRange> {
         self.ranges.iter().find(|range| range.mode() == LockMode::Exclusive)
     }
+
+    fn exclusive_holders(&self) -> impl Iterator<Item = (u64, BTreeSet<Program>)> {
+        let is_held = !self.releasing && self.exclusive().is_some();
+        self.handles.iter().filter(move |_| is_held).map(|&handle| (handle, self.programs.clone()))
+    }
 }
 
 /// Whether the locks of an owner on a file are about to be released.
@@ -98,6 +103,8 @@ pub(crate) struct Locks {
     /// Held while a process joins an SQLite WAL index. It has the inode whose refusal was logged last.
     pub wal_index: Mutex<Option<u64>>,
     pub fence: Fence,
+    /// Number of revocations so far. Held while one is handled, and while a granted lock is recorded.
+    pub revocations: StdMutex<u64>,
     ledger: Arc<Ledger>,
 }
 
@@ -110,6 +117,7 @@ impl Locks {
             owner_mutexes: std::array::from_fn(|_| Mutex::default()),
             wal_index: Mutex::default(),
             fence: Fence::default(),
+            revocations: StdMutex::default(),
             ledger,
         }
     }
@@ -267,10 +275,12 @@ impl Locks {
     /// Returns the handles through which programs hold exclusive locks in a session, each with those programs.
     pub(crate) fn exclusive_in(&self, session: u64) -> Vec<(u64, BTreeSet<Program>)> {
         let all = self.held();
-        let held = all
-            .values()
-            .filter(|held| held.session == session && !held.releasing && held.exclusive().is_some());
-        held.flat_map(|held| held.handles.iter().map(|&handle| (handle, held.programs.clone()))).collect()
+        all.values().filter(|held| held.session == session).flat_map(OwnerLocks::exclusive_holders).collect()
+    }
+
+    /// As [`Locks::exclusive_in`], for one owner.
+    pub(crate) fn exclusive_of(&self, owner: LockOwner) -> Vec<(u64, BTreeSet<Program>)> {
+        self.held().get(&owner).into_iter().flat_map(OwnerLocks::exclusive_holders).collect()
     }
 
     /// Marks all locks of the owner for release, because it has closed the file. False if there are none.

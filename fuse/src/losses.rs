@@ -127,6 +127,14 @@ impl MountState {
         self.cluster.write_back().await.and(written.map(drop))
     }
 
+    /// Fails the `fsync` of a directory that has lost changes to another client. The root stands for all directories.
+    pub(crate) fn check_revoked_names(&self, directory: u64) -> Result<()> {
+        let inodes =
+            if directory == self.device.root() { self.cluster.inodes_with_losses() } else { vec![directory] };
+        let mut losses = inodes.into_iter().filter_map(|inode| self.cluster.loss_of(inode));
+        losses.find(|loss| loss.cause == Cause::Revocation).map_or(Ok(()), |loss| Err(loss.error))
+    }
+
     pub(crate) fn is_open(&self, inode: u64) -> bool {
         self.programs.lock().handles_of(inode).next().is_some()
     }

@@ -136,6 +136,10 @@ impl MountState {
                 });
             }
         });
+        let weak = Arc::downgrade(&mount);
+        mount
+            .cluster
+            .on_revoked(move |locks| weak.upgrade().iter().for_each(|mount| mount.locks_revoked(locks)));
         // A request may wait through an expiry after its own check.
         let weak = Arc::downgrade(&mount);
         mount

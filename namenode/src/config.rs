@@ -61,7 +61,7 @@ cairn_ops::settings! {
         heartbeat_ms: u64 = 50, "ms";
         /// Time without a renewal after which a client's session expires, or that of a mount becomes revocable, in milliseconds; at least 1000.
         session_lease_ms: u64 = SESSION_LEASE_MS, "ms";
-        /// Time without a renewal after which a revocable session ends although no other client needs what it holds, in milliseconds. With 0, it ends with its lease.
+        /// Time without a renewal after which a revocable session ends, in milliseconds. With 0, it ends with its lease.
         session_timeout_ms: u64 = 3_600_000, "ms";
         /// Time without a heartbeat after which a datanode gets no new chunks, in milliseconds.
         suspect_after_ms: u64 = replication::Settings::default().suspect_after.as_millis() as u64, "ms";

@@ -11,6 +11,7 @@ macro_rules! leader_mutation {
             | $crate::fs::mutation::Op::RegisterDatanode(_)
             | $crate::fs::mutation::Op::SetDatanodeState(_)
             | $crate::fs::mutation::Op::ExpireSession(_)
+            | $crate::fs::mutation::Op::RevokeState(_)
             | $crate::fs::mutation::Op::AddReplica(_)
             | $crate::fs::mutation::Op::MarkReplicaForDeletion(_)
             | $crate::fs::mutation::Op::ReplicaDeleted(_)

@@ -17,7 +17,7 @@ fn append(path: &Path) -> File {
 }
 
 #[test]
-fn a_mount_that_wakes_after_its_session_overwrites_nothing() {
+fn a_mount_that_wakes_after_its_lease_stores_its_writes_and_overwrites_no_append() {
     let Some(mounts) = TwoMounts::up("3") else { return };
     let (here, there) = (mounts.second.join("d"), mounts.first.join("d"));
     fs::create_dir(&here).unwrap();
@@ -30,25 +30,23 @@ fn a_mount_that_wakes_after_its_session_overwrites_nothing() {
     let mut conf = File::create(here.join("conf")).unwrap();
     conf.write_all(b"NEW").unwrap();
     mounts.signal(libc::SIGSTOP);
-    // Waits until the session has expired.
+    // Waits until the lease is over.
     let mut other = append(&there.join("log"));
     other.write_all(b"synced by the other mount|").unwrap();
     other.sync_all().unwrap();
     let before = fs::read_to_string(there.join("log")).unwrap();
     mounts.signal(libc::SIGCONT);
+    log.sync_all().and_then(|()| conf.sync_all()).unwrap();
+
     // The mount may have been quick enough to commit before it was stopped.
-    let (log_synced, conf_synced) = (log.sync_all(), conf.sync_all());
-    assert_eq!(mounts.cluster.ok(&["cat", "/d/log"]), before);
-    assert!(log_synced.is_err() || before.contains("SLEEPER"), "{before}");
-    let content = mounts.cluster.ok(&["cat", "/d/conf"]);
-    assert!(
-        content == "NEW" || conf_synced.is_err() && ["", "old and longer"].contains(&&*content),
-        "{content}"
-    );
+    let expected = if before.contains("SLEEPER") { before } else { before + "SLEEPER|" };
+    assert_eq!(mounts.cluster.ok(&["cat", "/d/log"]), expected);
+    assert_eq!(fs::read_to_string(here.join("log")).unwrap(), expected);
+    assert_eq!(mounts.cluster.ok(&["cat", "/d/conf"]), "NEW");
 }
 
 #[test]
-fn a_file_that_has_lost_writes_with_its_session_fails_until_that_is_accepted() {
+fn a_file_that_has_lost_writes_with_its_lock_fails_until_that_is_accepted() {
     let Some(mounts) = TwoMounts::up_with("4", "nodelegate") else { return };
     let ((lock, held), path) = (mounts.both("lock"), mounts.second.join("table"));
     let table = open(&path);
@@ -61,7 +59,6 @@ fn a_file_that_has_lost_writes_with_its_session_fails_until_that_is_accepted() {
     let written = table.write_all_at(b"new", 0);
     mounts.signal(libc::SIGSTOP);
     send(libc::SIGCONT);
-    // The lock ends with the session.
     let expired = lock.lock();
     mounts.signal(libc::SIGCONT);
     written.and(expired).unwrap();

@@ -109,7 +109,7 @@ fn a_mount_in_its_own_pid_namespace_keeps_the_promises() {
 }
 
 #[test]
-fn changed_pages_of_a_mapping_end_with_their_session() {
+fn changed_pages_of_a_mapping_end_with_the_lock_of_their_program() {
     let Some(mounts) = TwoMounts::up("4") else { return };
     let (there, here) = Pair::new(&mounts, &mounts.second, "expired").seen("page", b"OLD");
     let file = open(&here);
@@ -120,7 +120,6 @@ fn changed_pages_of_a_mapping_end_with_their_session() {
     held.lock().unwrap();
     mapping.store(b'A');
     mounts.signal(libc::SIGSTOP);
-    // The lock ends with the session.
     let replaced = lock.lock().and_then(|()| open(&there).write_all_at(b"NEW", 0));
     mounts.signal(libc::SIGCONT);
     replaced.unwrap();
@@ -132,7 +131,7 @@ fn changed_pages_of_a_mapping_end_with_their_session() {
     assert_eq!(fs::read(&there).unwrap(), b"NEW");
     drop((mapping, held));
     let output = mounts.cluster.run(&["umount", text(&mounts.second)]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("lost with their session"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("lost an exclusive lock"), "{output:?}");
 }
 
 #[test]

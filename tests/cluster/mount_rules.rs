@@ -86,29 +86,26 @@ fn the_first_attempt_gets_the_lock_of_a_revocable_session_and_only_its_holder_fa
     assert_eq!(session(mounts)["state"], "revocable", "an open is no conflict");
     lock.try_lock().unwrap();
     mounts.signal(libc::SIGCONT);
-    // A change that the mount sends before it has heard of the end fails with the session.
-    mounts.wait_for("a write beside the lost lock", || fs::write(mounts.second.join("other"), "new").is_ok());
+    fs::write(mounts.second.join("other"), "new").expect("a write beside the lost lock");
     assert_eq!(fs::read(mounts.first.join("other")).unwrap(), b"new");
     assert!(!paused.finish());
     assert!(!paused.mounts.cluster.ok(&["cat", "/data"]).contains("last"));
 }
 
 #[test]
-fn a_snapshot_revokes_only_a_session_that_has_directories_in_its_tree() {
+fn a_snapshot_has_the_synced_writes_of_a_silent_mount_and_leaves_its_session() {
     let Some(mounts) = TwoMounts::up(SHORT_LEASE) else { return };
     let cluster = &mounts.cluster;
-    cluster.ok(&["mkdir", "/other"]);
     let synced = sync_lines(&mut delegated_log(&mounts), 50);
     pause(&mounts);
-    cluster.ok(&["snapshot", "create", "/other", "s"]);
-    assert_eq!(session(&mounts)["state"], "revocable");
     cluster.ok(&["snapshot", "create", "/top", "s"]);
-    mounts.wait_for("the end of the session", || session(&mounts).is_null());
     assert_eq!(cluster.ok(&["cat", "/top/.snapshot/s/db/log"]), synced);
+    mounts.wait_for("the seals of its chunks", || session(&mounts)["open_chunks"] == 0);
+    assert_eq!(session(&mounts)["state"], "revocable");
 }
 
 #[test]
-fn edquot_revokes_only_a_session_that_keeps_a_removed_file_below_that_quota() {
+fn edquot_takes_a_removed_file_from_a_silent_mount_only_below_that_quota() {
     let Some(mounts) = TwoMounts::up(SHORT_LEASE) else { return };
     let (cluster, large) = (&mounts.cluster, mounts.cluster.scratch("large"));
     fs::write(&large, vec![1; 600 << 10]).unwrap();
@@ -130,9 +127,9 @@ fn edquot_revokes_only_a_session_that_keeps_a_removed_file_below_that_quota() {
     pause(mounts);
 
     cluster.fails(&["put", text(&large), "/other/more"]);
-    assert_eq!(session(mounts)["state"], "revocable");
+    assert_eq!(session(mounts)["open_files"], 1);
     fs::copy(&large, mounts.first.join("own/more")).expect("the first attempt gets the room");
-    assert!(session(mounts).is_null());
+    assert_eq!(session(mounts)["state"], "revocable");
 }
 
 /// Creates a page of zeros, and opens it on both mounts.

@@ -166,7 +166,7 @@ fn a_power_cut_leaves_the_old_or_the_new_content_of_synced_files() {
     for place in [point, &own] {
         check(place);
     }
-    // Its chunks are open as long as it is revocable. A recall of its directory may have ended it already.
+    // Its chunks are open until its lease is over.
     site.cluster.run(&["sessions", "end", &session]);
     // Missing replicas of the same chunks are restored.
     site.cluster.wait_healed();

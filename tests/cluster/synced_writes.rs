@@ -33,7 +33,7 @@ fn write_and_die(mounts: &TwoMounts, blow: impl FnOnce()) {
     mounts.signal(libc::SIGKILL);
 }
 
-/// Reads the log through the other mount, which waits until the session of the first one has expired.
+/// Reads the log through the other mount, which waits until the lease of the first one is over.
 fn assert_complete(mounts: &TwoMounts) {
     let expected: String = (0..=LINES).map(line).collect();
     let mut found = String::new();
@@ -117,7 +117,7 @@ fn a_damaged_replica_does_not_outvote_a_late_one() {
         waits_for(status, "commit_records") && status["waits"][0]["nodes"].as_array().unwrap().len() == 2
     });
     assert!(status["codes"].as_array().unwrap().contains(&"SESSIONS_BLOCKING".into()), "{status}");
-    assert!(cluster.logs().contains("expired session keeps its directories"));
+    assert!(cluster.logs().contains("silent session keeps its directories"));
     cluster.start("dn3");
     assert_complete(&mounts);
 }

@@ -23,7 +23,7 @@ pub use cairn_proto::policy::Policy;
 pub use cairn_proto::protection::Protection;
 pub use cairn_proto::{Cause, Error, ErrorCode, Result, control, data, fs};
 pub use cluster::handle::Handle;
-pub use cluster::locks::Locked;
+pub use cluster::locks::{Coverage, Locked};
 pub use cluster::succession::{Replay, Succession};
 pub use cluster::version;
 pub use cluster::{Cluster, NamespaceSync};

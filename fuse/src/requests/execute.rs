@@ -363,10 +363,10 @@ async fn reply(
         }
         SyncDir { handle } if inode == mount.device.root() => {
             let stored = Box::pin(mount.sync_root()).await;
-            done(stored.and(directory(handle)?.sync().await)?)
+            done(stored.and(directory(handle)?.sync().await).and(mount.check_revoked_names(inode))?)
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
-        SyncDir { handle } => done(directory(handle)?.sync().await?),
+        SyncDir { handle } => done(directory(handle)?.sync().await.and(mount.check_revoked_names(inode))?),
         ReleaseDir { handle } => {
             mount.releasedir(handle);
             Reply::Empty

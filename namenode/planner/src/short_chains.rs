@@ -44,7 +44,7 @@ fn usable(nodes: &Nodes) -> impl Iterator<Item = u32> {
 }
 
 /// Whether the repair of an open chunk cannot wait for a silent writer: a decommission needs it, or committed bytes have one
-/// replica left and could have more. One dead datanode of three may just be cut off with the writer.
+/// replica left and could have more. Only below feature level 13, where a seal takes the end of the session.
 pub fn needs_seal(chunk: &Chunk, nodes: &Nodes) -> bool {
     let holders = || chunk.replicas.iter().filter_map(|node| nodes.get(node));
     let left = holders().filter(|node| node.liveness != Liveness::Dead).count();

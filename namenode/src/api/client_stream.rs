@@ -29,6 +29,7 @@ use crate::leader::inode_leases::renewals::Rights;
 use crate::leader::old_clients;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::revocation;
+use crate::leader::sessions::Renewal;
 use crate::leader::users::Meter;
 use crate::membership::member::Member;
 use crate::membership::node_state::NodeState;
@@ -162,6 +163,46 @@ impl CallerContext {
     }
 }
 
+/// What the leader knows of the session that a batch names.
+struct Standing {
+    /// The caller may use it.
+    is_own: bool,
+    expired: bool,
+    /// `None`: nothing was ever revoked.
+    revocations: Option<fs::Revocations>,
+}
+
+/// Renews the lease of the session that a batch names, unless that is 0.
+fn renew(member: &Member, context: &CallerContext, session: u64) -> Result<Standing, Error> {
+    if session == 0 {
+        return Ok(Standing { is_own: true, expired: false, revocations: None });
+    }
+
+    // Another caller's session is treated as expired.
+    // A number that no session has yet may be that of an unconfined one when the command is applied.
+    let mut record = member.current_session(session)?;
+    let is_own = rights::may_have_session(&context.caller)
+        && record.as_ref().map_or(context.caller.subdir().is_none(), |record| record.owner == context.owner);
+
+    let renewal = match record.is_some() && is_own {
+        true => member.sessions.renew(session, Instant::now()),
+        false => Renewal::Refused,
+    };
+    match renewal {
+        Renewal::Renewed => {}
+        // A revocation may have been applied since the read above.
+        Renewal::Resumed => record = member.current_session(session)?,
+        Renewal::Postponed => {
+            return Err(ErrorCode::Unavailable.because("the session has been silent, and is just giving way"));
+        }
+        Renewal::Refused => return Ok(Standing { is_own, expired: true, revocations: None }),
+    }
+
+    let revocations =
+        record.and_then(|record| record.revocations).filter(|revocations| revocations.count > 0);
+    Ok(Standing { is_own, expired: false, revocations })
+}
+
 /// Executes a batch. Returns whether the caller may use the session that the batch names.
 async fn handle_batch(
     node_state: &NodeState,
@@ -194,21 +235,9 @@ async fn handle_batch(
     }
     context.caller = caller;
 
-    let mut is_own = true;
-    let expired = match batch.session {
-        0 => false,
-        session => match member.owner_of(session) {
-            Ok(owner) => {
-                // Another caller's session is treated as expired.
-                // A number that no session has yet may be that of an unconfined one when the command is applied.
-                is_own = rights::may_have_session(&context.caller)
-                    && owner
-                        .as_ref()
-                        .map_or(context.caller.subdir().is_none(), |owner| *owner == context.owner);
-                owner.is_none() || !is_own || !member.sessions.renew(session, Instant::now())
-            }
-            Err(error) => return reject_all(replies, batch, error).await.map(|()| false),
-        },
+    let Standing { is_own, expired, revocations } = match renew(&member, context, batch.session) {
+        Ok(standing) => standing,
+        Err(error) => return reject_all(replies, batch, error).await.map(|()| false),
     };
     if !expired && batch.session != 0 {
         context.record_open_files(&member.open_files, batch.session, batch.open_files.as_ref())?;
@@ -247,6 +276,7 @@ async fn handle_batch(
     let received = Outgoing::BatchReceived {
         expired,
         lease_ms: member.sessions.length_ms(),
+        revocations: revocations.map(Box::new),
         has_calls: !batch.calls.is_empty(),
     };
     replies.send(received).await.map_err(|_| Disconnected)?;

@@ -17,6 +17,7 @@ use crate::api::reply_queue::ReplySlot;
 use crate::api::{full_disk, policies, queries};
 use crate::leader::commit_barrier::{self, Return, Scope};
 use crate::leader::inode_leases::InodeLeases;
+use crate::leader::lapses::Need;
 use crate::leader::recalls::Recalls;
 use crate::leader::{open_recalls, revocation};
 use crate::membership::member::Member;
@@ -189,13 +190,15 @@ async fn propose(
             if let Some(outcome::Result::DelegatedOps(_) | outcome::Result::Portion(_)) = &outcome.result {
                 portions.into_iter().for_each(|portion| sessions.answered(portion));
             }
-            if conflict_in(&outcome).is_none() {
+            if conflict_in(&outcome).is_none()
+                && !matches!(outcome.result, Some(outcome::Result::Revocations(_)))
+            {
                 log_change(audit, &outcome);
             }
             if let Some(met) = conflict_in(&outcome).or_else(|| conflict_in_series(&outcome)) {
-                if DelegationConflict::recalled_portion(met.directory).is_some() {
+                if let Some(limit) = DelegationConflict::recalled_portion(met.directory) {
                     // A session that has only claims gets no recall.
-                    sessions.revoke(met.session, "reserved quota");
+                    sessions.revoke(met.session, Need::Reservation(limit));
                 }
                 for conflict in all_conflicts(&store, met) {
                     recalls.resolve(conflict, &sessions, &replication);
@@ -276,16 +279,11 @@ fn choose_targets(member: &Member, request: &mut fs::AllocateChunk) -> Result<()
     request.targets = match member.replication.choose_targets(request, member.default_replication()?) {
         Err(error)
             if error.code == ErrorCode::NoSpace
-                && member.view(|view| member.open_files.is_deleting(view))? =>
+                && member.view(|view| member.open_files.free_disks(view, &member.sessions))? =>
         {
             return Err(
                 ErrorCode::Unavailable.because("space is being freed: removed files are being deleted")
             );
-        }
-        Err(error) if error.code == ErrorCode::NoSpace => {
-            // Their open chunks, uncommitted bytes and removed files.
-            revocation::make_way(member, &member.sessions.lapsed(), "disk space")?;
-            return Err(error);
         }
         chosen => chosen?,
     };

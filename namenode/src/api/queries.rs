@@ -201,7 +201,9 @@ fn finish(member: &Arc<Member>, pending: PendingQuery, answer: Answer, latest_ch
     if let Err(error) = policies::check_query(member, &pending.query) {
         return pending.slot.reject(pending.id, error);
     }
-    if let Err(error) = revocation::make_way_for_lock(member, &answer) {
+    if let Some(query::Op::GetLock(request)) = pending.query.op
+        && let Err(error) = revocation::make_way_for_lock(member, request, &answer)
+    {
         return pending.slot.reject(pending.id, error);
     }
     let inodes = inodes_of(&pending.query, &answer);

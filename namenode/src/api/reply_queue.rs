@@ -25,6 +25,8 @@ pub enum Outgoing {
         expired: bool,
         /// Length of a session's lease, in milliseconds.
         lease_ms: u32,
+        /// What was revoked from that session, if anything ever was.
+        revocations: Option<Box<cairn_proto::fs::Revocations>>,
         /// Replies will follow.
         has_calls: bool,
     },

@@ -98,7 +98,8 @@ impl Sender {
     fn add(&mut self, node_state: &NodeState, message: Outgoing) {
         match message {
             Outgoing::Leases(begun) => (self.leases, self.is_due) = (Some(begun), true),
-            Outgoing::BatchReceived { expired, lease_ms, has_calls } => {
+            Outgoing::BatchReceived { expired, lease_ms, revocations, has_calls } => {
+                self.batch.revocations = revocations.map(|boxed| *boxed).or(self.batch.revocations.take());
                 self.batch.session_expired |= expired;
                 self.batch.lease_ms = lease_ms;
                 // A renewal travels with the next reply: a message of its own would only wake the client.

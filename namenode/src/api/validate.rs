@@ -48,6 +48,7 @@ pub fn command(session: u64, owner: &str, cred: Option<Cred>, write: MutationCal
         call: if opens { 0 } else { write.call },
         is_one_user: false,
         lapsed_sessions: Vec::new(),
+        revocations: write.revocations,
     })
 }
 
@@ -243,7 +244,7 @@ mod tests {
     use super::*;
 
     fn write(op: mutation::Op) -> MutationCall {
-        MutationCall { seq: 7, acked: 3, mutation: Some(Mutation { op: Some(op) }), call: 0 }
+        MutationCall { seq: 7, acked: 3, mutation: Some(Mutation { op: Some(op) }), ..Default::default() }
     }
 
     fn mkdir(path: Vec<u8>) -> mutation::Op {

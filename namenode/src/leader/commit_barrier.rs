@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::{Instant, timeout_at};
 
+use crate::leader::lapses::Need;
 use crate::leader::recalls::{RECALL_TIMEOUT, Recalls};
 use crate::membership::member::Member;
 
@@ -101,7 +102,7 @@ impl CommitBarrier {
 }
 
 /// Waits until the namespace has all writes in `scope` that were synced before this call. The leader must be readable.
-/// After `Delegated`, the client has to retry; a session that never answers ends with its lease.
+/// After `Delegated`, the client has to retry; the leader recovers the writes of a session that is silent for its lease.
 pub async fn pass(member: &Arc<Member>, recalls: &Recalls, scope: Scope) -> Result<(), Error> {
     let mut unsearched = match scope {
         Scope::Everything => None,
@@ -112,6 +113,7 @@ pub async fn pass(member: &Arc<Member>, recalls: &Recalls, scope: Scope) -> Resu
     // Before the view, so that no later return is missed.
     let mut returns = member.commit_barrier.returns.subscribe();
     let mut awaited = Awaited(member.view(recording_sessions)?);
+    awaited.0.retain(|session, _| !member.sessions.is_recovered(*session));
     let until = Instant::now() + RECALL_TIMEOUT;
     while let Some(&session) = awaited.0.keys().next() {
         if let Some(error) = member.refusal() {
@@ -123,7 +125,7 @@ pub async fn pass(member: &Arc<Member>, recalls: &Recalls, scope: Scope) -> Resu
         for &session in awaited.0.keys() {
             // Not before the search below has shown that it is concerned.
             if unsearched.is_none() {
-                member.sessions.revoke(session, "its synced writes for a snapshot or a backup");
+                member.sessions.revoke(session, Need::CommitRecords);
             }
             recalls.send(
                 DelegationConflict { directory: NO_DIRECTORY, session, tail_chunk: 0 },
@@ -138,9 +140,11 @@ pub async fn pass(member: &Arc<Member>, recalls: &Recalls, scope: Scope) -> Resu
                 Ok(Err(RecvError::Closed)) | Err(_) => break,
             }
         }
-        // The end of a session applies its records.
+        // The lapse or the end of a session applies its records.
         let recording = member.view(recording_sessions)?;
-        awaited.0.retain(|session, _| recording.contains_key(session));
+        awaited
+            .0
+            .retain(|session, _| recording.contains_key(session) && !member.sessions.is_recovered(*session));
         if !awaited.0.is_empty()
             && let Ok(turn) = member.commit_barrier.searching.clone().try_lock_owned()
             && let Some(tree) = unsearched.take()

@@ -3,6 +3,7 @@
 pub mod capabilities;
 pub mod commit_barrier;
 pub mod inode_leases;
+pub mod lapses;
 pub mod old_clients;
 pub mod open_files;
 pub mod open_recalls;

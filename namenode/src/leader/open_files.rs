@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::fatal::FatalSignal;
 use crate::leader::inode_leases::InodeLeases;
+use crate::leader::lapses::Need;
 use crate::leader::sessions::Sessions;
 use crate::propose::{Proposer, own};
 
@@ -148,7 +149,7 @@ impl OpenFiles {
         Ok(())
     }
 
-    /// Closes a file that turned out not to exist.
+    /// Closes a file that turned out not to exist, or that a silent session has to give up.
     pub fn close(&self, session: u64, inode: u64) {
         if let Some(open) = self.lock().sessions.get_mut(&session) {
             open.remove(&inode);
@@ -160,26 +161,30 @@ impl OpenFiles {
         self.0.unlinked.notify_one();
     }
 
-    /// Whether files without names will be deleted soon, which frees their space.
-    pub fn is_deleting(&self, view: &dyn View) -> Result<bool, StoreError> {
-        let unlinked = cairn_metadata::unlinked(view, 0, MAX_CLOSED_INODES)?;
-        let unlinked = removed_files::without_recorded_opens(view, &unlinked)?;
-        let table = self.lock();
-        Ok(unlinked.into_iter().any(|inode| !table.is_open(inode)))
+    /// Takes the files without names from revocable sessions, for a writer that finds the disks full. Returns whether any
+    /// file without names is about to be deleted.
+    pub fn free_disks(&self, view: &dyn View, sessions: &Sessions) -> Result<bool, StoreError> {
+        self.free(view, sessions, &cairn_metadata::unlinked(view, 0, MAX_CLOSED_INODES)?)
     }
 
-    /// Ends the revocable sessions that alone keep files without names below a quota that lacks room. Returns whether such a
-    /// file may be about to be deleted.
+    /// As [`OpenFiles::free_disks`], below a quota that lacks room. A file that may just be closed counts, too.
     pub fn free_quota(
         &self,
         view: &dyn View,
         sessions: &Sessions,
         shortage: Shortage<'_>,
     ) -> Result<bool, StoreError> {
-        let lapsed = sessions.lapsed();
+        let charged = removed_files::charged_to(view, shortage)?;
+        let closing =
+            charged.iter().filter(|&&inode| self.lock().awaits_close(inode, Instant::now())).count();
+        Ok(self.free(view, sessions, &charged)? || closing > 0)
+    }
+
+    /// Closes those of these files without names that only revocable sessions have open. Returns whether any is, or will be,
+    /// open for nobody.
+    fn free(&self, view: &dyn View, sessions: &Sessions, unlinked: &[u64]) -> Result<bool, StoreError> {
         let mut is_freeing = false;
-        for inode in removed_files::charged_to(view, shortage)? {
-            is_freeing |= self.lock().awaits_close(inode, Instant::now());
+        for &inode in unlinked {
             let mut holders = removed_files::recorded_openers(view, inode)?;
             for (&session, open) in &self.lock().sessions {
                 // The table forgets an ended session only when its files are deleted.
@@ -187,8 +192,13 @@ impl OpenFiles {
                     holders.push(session);
                 }
             }
-            is_freeing |= holders.iter().all(|session| lapsed.contains(session))
-                && holders.iter().all(|&session| sessions.revoke(session, "the quota of a removed file"));
+
+            let is_free = holders.iter().all(|&session| sessions.is_revocable(session))
+                && holders.iter().all(|&session| sessions.revoke(session, Need::RemovedFile(inode)));
+            if is_free {
+                holders.into_iter().for_each(|session| self.close(session, inode));
+            }
+            is_freeing |= is_free;
         }
         Ok(is_freeing)
     }

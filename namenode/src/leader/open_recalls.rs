@@ -59,6 +59,11 @@ impl OpenRecalls {
         }
     }
 
+    /// Forgets the recalls of a session, after what they asked for was revoked. A request that still waits repeats its recall.
+    pub fn forget(&mut self, session: u64) {
+        self.0.retain(|(other, _), _| *other != session);
+    }
+
     /// Notes the answer to one recall. Unlike a return of directories, it is none to the commit barrier.
     pub fn answered(&mut self, recall: DelegationConflict) {
         self.0.remove(&(recall.session, recall.directory));

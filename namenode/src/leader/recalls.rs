@@ -1,7 +1,7 @@
 //! Recalls delegations from sessions when another client needs the directory.
 //!
 //! Recalls are not stored and may get lost: a waiting request repeats its recall until the delegation is
-//! returned, or until the session is over.
+//! returned or revoked, or until the session is over.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 
+use crate::leader::lapses::Need;
 use crate::leader::sessions::Sessions;
 use crate::replication::ReplicationManager;
 
@@ -63,7 +64,9 @@ impl Recalls {
     ) {
         match conflict.tail_chunk {
             0 => {
-                sessions.revoke(conflict.session, "a delegation or reserved quota");
+                let need = DelegationConflict::recalled_portion(conflict.directory)
+                    .map_or(Need::Delegation(conflict.directory), Need::Reservation);
+                sessions.revoke(conflict.session, need);
                 self.send(conflict, sessions);
             }
             chunk => drop(replication.seal_tail(chunk, false)),

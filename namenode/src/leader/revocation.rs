@@ -1,20 +1,70 @@
-//! What ends a *revocable* session: that of a mount whose lease is over.
+//! What others can take from a *revocable* session: that of a mount whose lease is over.
 //!
-//! A mount has acknowledged changes that only its session can commit. So the session stays until another client needs what it
-//! holds, as a courtesy client of Linux's NFS server does. That client's request is rejected with an error that makes it retry,
-//! and so gets the result that it would have got if the session had ended with its lease.
+//! A mount has acknowledged changes that only its session can commit. So the session stays, and loses only what another client
+//! needs, as on an NFS server. That client's request notes its [`Need`], and is rejected with an error that makes it retry.
 //!
-//! Delegations and reserved quota are revoked where they are recalled ([`super::recalls`], [`super::commit_barrier`]). For claims,
-//! which are not recalled, each command names the lapsed sessions.
+//! The session's open chunks are not left until somebody needs them. They are sealed at once, with their commit records, so that
+//! repair, snapshots and backups find nothing to wait for.
+//!
+//! Delegations and reserved quota are revoked where they are recalled ([`super::recalls`]). For claims, which are not recalled,
+//! each command names the lapsed sessions.
 
 use cairn_metadata::removed_files::{self, Shortage};
 use cairn_metadata::store::{Store, StoreError, View};
 use cairn_metadata::{Confinement, claimed_room, overwriting_sessions, records};
-use cairn_proto::fs::{self, Answer, Command, Outcome, answer, file_outcome, mutation, outcome, query};
+use cairn_proto::fs::{
+    self, Answer, Command, Outcome, RevokeState, SessionWait, answer, file_outcome, mutation, outcome, query,
+};
+use cairn_proto::limits::LEVEL_0_5;
+use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode, session_name};
+use tokio::time::Instant;
 
+use crate::leader::lapses::{Divisibility, Need};
+use crate::leader::sessions::Sessions;
 use crate::membership::member::Member;
-use crate::replication::ReplicationManager;
+use crate::propose::{Proposer, own};
+use crate::replication::{Recovery, ReplicationManager};
+
+/// How far the leader is with a revocable session.
+pub(super) enum Progress {
+    /// There is nothing to do before the next check.
+    Done,
+    /// Datanodes were asked, and still have time to answer.
+    Asking,
+    /// Another client waits for datanodes that do not answer.
+    Waiting(SessionWait),
+}
+
+/// What the namenodes have of a silent session.
+struct Holdings {
+    is_mount: bool,
+    divisibility: Divisibility,
+    open_chunks: Vec<(u64, Chunk)>,
+}
+
+fn holdings(view: &dyn View, session: u64) -> Result<Holdings, StoreError> {
+    let record = records::session(view, session)?.unwrap_or_default();
+    let divisibility = match records::meta(view)?.unwrap_or_default().feature_level {
+        ..LEVEL_0_5 => Divisibility::None,
+        _ if record.revocations.is_none() => Divisibility::Unnoticed,
+        _ => Divisibility::All,
+    };
+
+    let mut open_chunks = Vec::new();
+    for id in records::chunks_of_session(view, session)? {
+        open_chunks.extend(records::chunk(view, id)?.map(|chunk| (id, chunk)));
+    }
+
+    let is_mount = session_name::is_mount(&record.client) && rivals_of(view, &record.client)?.is_empty();
+    Ok(Holdings { is_mount, divisibility, open_chunks })
+}
+
+fn read_holdings(store: &dyn Store, session: u64) -> Result<Holdings, StoreError> {
+    let mut found = None;
+    store.read(&mut |view| holdings(view, session).map(|holdings| found = Some(holdings)))?;
+    Ok(found.expect("a read that succeeds has run its body"))
+}
 
 /// Whether a silent session may be revocable.
 pub(super) fn may_outlast_lease(
@@ -22,17 +72,107 @@ pub(super) fn may_outlast_lease(
     replication: &ReplicationManager,
     session: u64,
 ) -> Result<bool, StoreError> {
-    let mut is_eligible = false;
-    let mut open_chunks = Vec::new();
-    store.read(&mut |view| {
-        let name = records::session(view, session)?.unwrap_or_default().client;
-        is_eligible = session_name::is_mount(&name) && rivals_of(view, &name)?.is_empty();
-        for id in records::chunks_of_session(view, session)? {
-            open_chunks.extend(records::chunk(view, id)?);
+    let Holdings { is_mount, divisibility, open_chunks } = read_holdings(store, session)?;
+    let holds_up_repair = divisibility == Divisibility::None
+        && open_chunks.iter().any(|(_, chunk)| replication.needs_seal(chunk));
+    Ok(is_mount && !holds_up_repair)
+}
+
+/// Seals the chunks of a revocable session, and takes from it what others need. Fails only if the store does.
+pub(super) async fn advance(
+    sessions: &Sessions,
+    store: &dyn Store,
+    proposer: &Proposer,
+    replication: &ReplicationManager,
+    session: u64,
+) -> Result<Progress, Error> {
+    let Holdings { divisibility, open_chunks, .. } =
+        read_holdings(store, session).map_err(|error| ErrorCode::Io.because(error.to_string()))?;
+    if let Some(need) = sessions.end_if_needed(session, divisibility) {
+        tracing::warn!(session, ?need, "session revoked: its client is silent, and is in the way of another");
+        return Ok(Progress::Done);
+    }
+    if divisibility == Divisibility::None {
+        return Ok(Progress::Done);
+    }
+
+    // The lengths first: the recovery ends the polls that both use.
+    let Some(mut seals) = replication.lengths_of(&open_chunks) else { return Ok(Progress::Asking) };
+    let recovery = match sessions.is_recovered(session) {
+        true => Recovery::Done(Vec::new()),
+        false => replication.commits_of(session, false)?,
+    };
+
+    // Nothing is taken before all synced writes are in their files, and only an open chunk has records.
+    let mut command = RevokeState { session, ..RevokeState::default() };
+    let (met, progress) = match recovery {
+        Recovery::Asking => return Ok(Progress::Asking),
+        Recovery::Waiting(wait) => {
+            seals.retain(|seal| {
+                open_chunks.iter().any(|(id, chunk)| *id == seal.chunk && chunk.without_records)
+            });
+            (None, if sessions.is_needed(session) { Progress::Waiting(wait) } else { Progress::Done })
         }
-        Ok(())
-    })?;
-    Ok(is_eligible && !open_chunks.iter().any(|chunk| replication.needs_seal(chunk)))
+        Recovery::Done(commits) => {
+            command.commits = commits;
+            let Some(met) = sessions.start_revoking(&mut command) else { return Ok(Progress::Done) };
+            (Some(met), Progress::Done)
+        }
+    };
+
+    // The client will commit the bytes behind the committed length, so they are repaired like those of a file.
+    let has_uncommitted = |seal: &&fs::SealChunk| {
+        open_chunks.iter().any(|(id, chunk)| *id == seal.chunk && chunk.length < seal.length)
+    };
+    let uncommitted: Vec<u64> = seals.iter().filter(has_uncommitted).map(|seal| seal.chunk).collect();
+    replication.keep_uncommitted(session, &uncommitted);
+    command.seals = seals;
+
+    if propose(proposer, replication, command).await
+        && let Some(met) = met
+    {
+        sessions.finish_revoking(session, &met, Instant::now());
+    }
+    Ok(progress)
+}
+
+/// Returns whether the command is applied, or has nothing to do. Otherwise the next check repeats it.
+async fn propose(proposer: &Proposer, replication: &ReplicationManager, command: RevokeState) -> bool {
+    let session = command.session;
+    if command == (RevokeState { session, ..RevokeState::default() }) {
+        return true;
+    }
+
+    let failure = match proposer.propose(own(mutation::Op::RevokeState(Box::new(command.clone())))).await {
+        Ok(Outcome { result: Some(outcome::Result::Error(error)) }) => Some(error.into()),
+        Ok(_) => None,
+        Err(error) => Some(error),
+    };
+    if let Some(error) = failure {
+        tracing::debug!(session, %error, "revoking failed; retrying");
+        return false;
+    }
+
+    command.seals.iter().for_each(|seal| replication.recheck_chunk(seal.chunk));
+    for lock in &command.locks {
+        tracing::warn!(
+            session,
+            inode = lock.inode,
+            "lock revoked: its client is silent, and another one needs it"
+        );
+    }
+    let RevokeState { commits, seals, delegations, reservations, removed_files, .. } = &command;
+    let (commits, sealed) = (commits.len(), seals.len());
+    tracing::info!(
+        session,
+        commits,
+        sealed,
+        ?delegations,
+        ?reservations,
+        ?removed_files,
+        "silent session gives way"
+    );
+    true
 }
 
 fn rivals_of(view: &dyn View, name: &str) -> Result<Vec<u64>, StoreError> {
@@ -46,14 +186,14 @@ fn rivals_of(view: &dyn View, name: &str) -> Result<Vec<u64>, StoreError> {
     Ok(rivals)
 }
 
-/// Ends those of the `holders` that are revocable. Fails if the request is to be repeated after that.
-pub fn make_way(member: &Member, holders: &[u64], needs: &str) -> Result<(), Error> {
+/// Notes a need of those of the `holders` that are revocable. Fails if the request is to be repeated after it is met.
+fn make_way(member: &Member, holders: &[u64], need: Need) -> Result<(), Error> {
     let mut result = Ok(());
     for &session in holders {
-        if member.sessions.revoke(session, needs) {
-            result =
-                Err(ErrorCode::Delegated
-                    .because(format!("session {session} holds {needs}, and is being ended")));
+        if member.sessions.revoke(session, need) {
+            result = Err(
+                ErrorCode::Delegated.because(format!("session {session} is silent, and has to give way"))
+            );
         }
     }
     result
@@ -70,7 +210,7 @@ pub fn make_way_for(
     let session = command.session;
     let has_lapsed = || !member.sessions.lapsed().is_empty();
 
-    // With the caller's rights: a request that the log would refuse ends no session.
+    // With the caller's rights: a request that the log would refuse takes nothing.
     let ask = |op| {
         let query = fs::Query { op: Some(op) };
         member.view(|view| match confinement {
@@ -96,18 +236,20 @@ pub fn make_way_for(
 
     match op {
         &mutation::Op::SetLock(fs::SetLock { inode, kind, owner, range, .. }) if has_lapsed() => {
-            make_way_for_lock(
-                member,
-                &ask(query::Op::GetLock(fs::GetLock { inode, kind, session, owner, range }))?,
-            )
+            let request = fs::GetLock { inode, kind, session, owner, range };
+            make_way_for_lock(member, request, &ask(query::Op::GetLock(request))?)
         }
         mutation::Op::OpenSession(open) if has_lapsed() => {
-            make_way(member, &member.view(|view| rivals_of(view, &open.client))?, "an exclusive volume")
+            make_way(member, &member.view(|view| rivals_of(view, &open.client))?, Need::End)
         }
+        // From feature level 13 on, a clone passes a silent writer.
         mutation::Op::CloneRange(clone)
-            if clone.refuses_rewrite && has_lapsed() && reaches(clone.source)? =>
+            if clone.refuses_rewrite
+                && has_lapsed()
+                && member.view(records::meta)?.unwrap_or_default().feature_level < LEVEL_0_5
+                && reaches(clone.source)? =>
         {
-            make_way(member, &member.view(|view| overwriters_of(view, clone.source))?, "a half-written file")
+            make_way(member, &member.view(|view| overwriters_of(view, clone.source))?, Need::End)
         }
         &mutation::Op::ReserveQuota(fs::ReserveQuota { quota, new_claim: Some(claim), .. }) => {
             make_room(quota, claim.inode, member.view(|view| claimed_room(view, &claim))?)
@@ -119,7 +261,7 @@ pub fn make_way_for(
     }
 }
 
-/// As [`make_way`], for room below a quota. A removed file has it until a moment after the end of the session that kept it open.
+/// As [`make_way`], for room below a quota. A removed file has it until a moment after it is closed.
 fn make_way_for_bytes(member: &Member, shortage: Shortage<'_>) -> Result<(), Error> {
     match member.view(|view| member.open_files.free_quota(view, &member.sessions, shortage))? {
         true => {
@@ -131,10 +273,10 @@ fn make_way_for_bytes(member: &Member, shortage: Shortage<'_>) -> Result<(), Err
 }
 
 /// As [`make_way`], for an answer that may name a conflicting lock.
-pub fn make_way_for_lock(member: &Member, answer: &Answer) -> Result<(), Error> {
+pub fn make_way_for_lock(member: &Member, request: fs::GetLock, answer: &Answer) -> Result<(), Error> {
     match &answer.result {
         Some(answer::Result::Lock(held)) if held.range.is_some() => {
-            make_way(member, &[held.session], "a lock")
+            make_way(member, &[held.session], Need::Lock(request))
         }
         _ => Ok(()),
     }

@@ -19,7 +19,7 @@ use cairn_metadata::store::{Store, View};
 use cairn_planner::commit_recovery::Connected;
 use cairn_proto::control::{EndSessionRequest, SucceedSessionReply, SucceedSessionRequest};
 use cairn_proto::fs::session_wait::Reason;
-use cairn_proto::fs::{ExpireSession, SessionWait, mutation};
+use cairn_proto::fs::{ExpireSession, RevokeState, SessionWait, mutation};
 use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::sort::SharedSort;
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
@@ -28,8 +28,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use crate::fatal::FatalSignal;
+use crate::leader::lapses::{Divisibility, Lapses, Need};
 use crate::leader::open_recalls::OpenRecalls;
-use crate::leader::revocation;
+use crate::leader::revocation::{self, Progress};
 use crate::membership::member::Member;
 use crate::propose::{Proposer, own};
 use crate::raft::RaftHandle;
@@ -51,15 +52,14 @@ pub struct Sessions {
     length: Duration,
     /// Time without a renewal after which a revocable session ends.
     timeout: Duration,
-    /// A successor or another client waits for the end of a session.
+    /// A successor waits for the end of a session, or another client for something that it holds.
     end_awaited: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct Leases {
     renewed: BTreeMap<u64, Instant>,
-    /// Sessions that have outlasted their lease.
-    lapsed: BTreeMap<u64, Lapse>,
+    lapses: Lapses,
     /// Sessions whose lease has expired; renewals come too late. True: their expiry may be in the log.
     expiring: BTreeMap<u64, bool>,
     /// Sessions that are being ended; their renewals are rejected, too.
@@ -71,11 +71,16 @@ struct Leases {
     waits: BTreeMap<u64, SessionWait>,
 }
 
+/// The result of a message that names a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lapse {
-    Revocable,
-    /// It ends at the next check, unless its client is heard first.
-    Revoked,
+pub enum Renewal {
+    Renewed,
+    /// Renewed after a lapse, so something may have been revoked.
+    Resumed,
+    /// Something is just being revoked; the client has to ask again.
+    Postponed,
+    /// The session is being ended.
+    Refused,
 }
 
 #[derive(Debug)]
@@ -93,6 +98,19 @@ impl Leases {
         }
         let end = *self.renewed.get(&session).unwrap_or(&now) + length;
         end.saturating_duration_since(now).as_millis() as u64
+    }
+
+    /// Gives a grace period to the sessions that may have shared the outage of one that is back after this `silence`. It must
+    /// not take their locks because it was heard a moment before them.
+    fn spare_others(&mut self, silence: Duration, length: Duration, now: Instant) {
+        for (&session, &renewed) in &self.renewed {
+            let own_silence = now.saturating_duration_since(renewed);
+            // A client on a bad link must not keep a dead one's locks in force for ever.
+            let is_same_outage = silence >= length || own_silence < silence + length / 2;
+            if own_silence >= length / 2 && is_same_outage {
+                self.lapses.spare(session, now + length);
+            }
+        }
     }
 
     /// Returns the wait for the lease of a session that is being ended.
@@ -138,42 +156,95 @@ impl Sessions {
         self.lock().is_some()
     }
 
-    /// Renews the lease of a session that exists. Returns false if the session is already being expired.
+    /// Renews the lease of a session that exists.
     ///
-    /// Returns true while a new leader keeps no leases yet: every session gets a full one then.
-    pub fn renew(&self, session: u64, now: Instant) -> bool {
+    /// A new leader that keeps no leases yet renews all: every session gets a full one then.
+    pub fn renew(&self, session: u64, now: Instant) -> Renewal {
         let mut guard = self.lock();
-        let Some(leases) = guard.as_mut() else { return true };
+        let Some(leases) = guard.as_mut() else { return Renewal::Renewed };
         if leases.expiring.contains_key(&session) || leases.ending.contains_key(&session) {
-            return false;
+            return Renewal::Refused;
         }
-        leases.renewed.insert(session, now);
-        if leases.lapsed.remove(&session).is_some() {
+
+        let silence = now.saturating_duration_since(leases.renewed.insert(session, now).unwrap_or(now));
+        if silence >= self.length / 2 {
+            leases.spare_others(silence, self.length, now);
+        }
+
+        if leases.lapses.is_revoking(session) {
+            Renewal::Postponed
+        } else if leases.lapses.contains(session) {
             tracing::info!(session, "revocable session resumed");
+            leases.lapses.resume(|other| other == session);
+            Renewal::Resumed
+        } else {
+            Renewal::Renewed
         }
-        true
+    }
+
+    fn with_lapses<T: Default>(&self, work: impl FnOnce(&mut Lapses) -> T) -> T {
+        self.lock().as_mut().map(|leases| work(&mut leases.lapses)).unwrap_or_default()
     }
 
     /// Returns the sessions that have outlasted their lease, in order. Usually there are none.
     pub fn lapsed(&self) -> Vec<u64> {
-        self.lock().iter().flat_map(|leases| leases.lapsed.keys().copied()).collect()
+        self.with_lapses(|lapses| lapses.sessions().collect())
     }
 
-    /// Whether a session has outlasted its lease, and is not about to end.
+    /// As [`Lapses::is_revocable`].
     pub fn is_revocable(&self, session: u64) -> bool {
-        self.lock().as_ref().is_some_and(|leases| leases.lapsed.get(&session) == Some(&Lapse::Revocable))
+        self.with_lapses(|lapses| lapses.is_revocable(session))
     }
 
-    /// Ends a session if it is revocable, because another client `needs` something. Returns whether that will be free in a moment.
-    pub fn revoke(&self, session: u64, needs: &str) -> bool {
+    /// As [`Lapses::is_recovered`].
+    pub fn is_recovered(&self, session: u64) -> bool {
+        self.with_lapses(|lapses| lapses.is_recovered(session))
+    }
+
+    /// As [`Lapses::is_needed`].
+    pub(super) fn is_needed(&self, session: u64) -> bool {
+        self.with_lapses(|lapses| lapses.is_needed(session))
+    }
+
+    /// Takes from a session what another client needs, if it is revocable. Returns whether that will be free in a moment.
+    pub fn revoke(&self, session: u64, need: Need) -> bool {
         let mut guard = self.lock();
         let Some(leases) = guard.as_mut() else { return false };
-        let Some(lapse) = leases.lapsed.get_mut(&session) else { return false };
-        if std::mem::replace(lapse, Lapse::Revoked) == Lapse::Revocable {
-            tracing::warn!(session, "session revoked: its client is silent, and another one needs {needs}");
+        let was_needed = leases.lapses.is_needed(session);
+        if !leases.lapses.need(session, need, Instant::now()) {
+            return false;
+        }
+
+        let is_stuck = leases.waits.get(&session).is_some_and(|wait| wait.reason() == Reason::CommitRecords);
+        if !was_needed || !is_stuck {
             self.end_awaited.notify_one();
         }
-        leases.waits.get(&session).is_none_or(|wait| wait.reason() != Reason::CommitRecords)
+        !is_stuck
+    }
+
+    /// As [`Lapses::end_if_needed`].
+    pub(super) fn end_if_needed(&self, session: u64, divisibility: Divisibility) -> Option<Need> {
+        self.with_lapses(|lapses| lapses.end_if_needed(session, divisibility))
+    }
+
+    /// As [`Lapses::start_revoking`].
+    pub(super) fn start_revoking(&self, command: &mut RevokeState) -> Option<Vec<Need>> {
+        self.with_lapses(|lapses| lapses.start_revoking(command))
+    }
+
+    /// Notes that a command has met these needs.
+    pub(super) fn finish_revoking(&self, session: u64, met: &[Need], now: Instant) {
+        let mut guard = self.lock();
+        let Some(leases) = guard.as_mut() else { return };
+        leases.lapses.finish_revoking(session, met);
+        if !met.is_empty() {
+            leases.recalls.forget(session);
+        }
+
+        // Further needs must not postpone a client that is back again and again.
+        if leases.left_ms(session, self.length, now) > 0 {
+            leases.lapses.resume(|other| other == session);
+        }
     }
 
     /// Returns the sessions that were not renewed for half of their lease.
@@ -190,12 +261,9 @@ impl Sessions {
         let silence = now.saturating_duration_since(*leases.renewed.get(&session).unwrap_or(&now));
         let is_ending = leases.ending.contains_key(&session) || leases.expiring.contains_key(&session);
         if !may_outlast_lease || is_ending || silence >= self.timeout {
-            leases.lapsed.entry(session).and_modify(|lapse| *lapse = Lapse::Revoked);
-        } else if silence >= self.length {
-            leases.lapsed.entry(session).or_insert_with(|| {
-                tracing::info!(session, "session is revocable: its lease is over");
-                Lapse::Revocable
-            });
+            leases.lapses.end(session);
+        } else if silence >= self.length && leases.lapses.begin(session) {
+            tracing::info!(session, "session is revocable: its lease is over");
         }
     }
 
@@ -305,7 +373,7 @@ impl Sessions {
         let mut guard = self.lock();
         let Some(leases) = guard.as_mut() else { return Vec::new() };
         leases.renewed.retain(|session, _| existing.binary_search(session).is_ok());
-        leases.lapsed.retain(|session, _| existing.binary_search(session).is_ok());
+        leases.lapses.retain(existing);
         leases.expiring.retain(|session, _| existing.binary_search(session).is_ok());
         leases.ending.retain(|session, _| existing.binary_search(session).is_ok());
         leases.successors.retain(|session, _| existing.binary_search(session).is_ok());
@@ -315,7 +383,7 @@ impl Sessions {
         let is_due = |(session, renewed): &(&u64, &Instant)| {
             let is_succeeded =
                 leases.successors.contains_key(session) && !leases.expiring.contains_key(session);
-            let is_revocable = leases.lapsed.get(session) == Some(&Lapse::Revocable);
+            let is_revocable = leases.lapses.is_revocable(**session);
             is_succeeded || (now.saturating_duration_since(**renewed) >= length && !is_revocable)
         };
         let due: Vec<u64> = leases.renewed.iter().filter(is_due).map(|(&session, _)| session).collect();
@@ -331,7 +399,7 @@ impl Sessions {
     fn renew_all(&self, now: Instant) {
         if let Some(leases) = self.lock().as_mut() {
             leases.renewed.values_mut().for_each(|renewed| *renewed = now);
-            leases.lapsed.clear();
+            leases.lapses.resume(|_| true);
         }
     }
 
@@ -339,7 +407,7 @@ impl Sessions {
     fn cancel_expiry(&self, sessions: &[u64]) {
         if let Some(leases) = self.lock().as_mut() {
             leases.expiring.retain(|session, may_be_logged| *may_be_logged || !sessions.contains(session));
-            leases.lapsed.retain(|session, _| !sessions.contains(session));
+            leases.lapses.resume(|session| sessions.contains(&session));
         }
     }
 
@@ -364,15 +432,19 @@ impl Sessions {
         let mut last_check = Instant::now();
         // Sessions whose lease has expired, with the time of that. The datanodes may have commits of them.
         let mut recovering: BTreeMap<u64, Instant> = BTreeMap::new();
+        let mut is_asking = false;
         loop {
-            let is_fast = recovering.values().any(|since| since.elapsed() < FAST_RECOVERY);
+            let is_fast = is_asking || recovering.values().any(|since| since.elapsed() < FAST_RECOVERY);
+            is_asking = false;
             let _ = timeout(if is_fast { RECOVERY_INTERVAL } else { interval }, self.end_awaited.notified())
                 .await;
             if !self.leads() {
                 recovering.clear();
                 continue;
             }
-            datanodes.retain_recoveries(|session| recovering.contains_key(&session));
+            let lapsed = self.lapsed();
+            datanodes
+                .retain_recoveries(|session| recovering.contains_key(&session) || lapsed.contains(&session));
             let answers = group.refusal().is_none() && group.ensure_readable().await.is_ok();
             let now = Instant::now();
             let since = now.saturating_duration_since(std::mem::replace(&mut last_check, now));
@@ -398,6 +470,21 @@ impl Sessions {
                 }
                 datanodes.keep_all_uncommitted(session);
             }
+
+            // Before the expiries: a need that cannot be met otherwise ends its session.
+            let mut for_records = Vec::new();
+            let mut revocable = self.lapsed();
+            revocable.retain(|&session| self.is_revocable(session) && !recovering.contains_key(&session));
+            let revoke = |session| revocation::advance(&self, &*store, &proposer, &datanodes, session);
+            for progress in futures::future::join_all(revocable.into_iter().map(revoke)).await {
+                match progress {
+                    Ok(Progress::Done) => {}
+                    Ok(Progress::Asking) => is_asking = true,
+                    Ok(Progress::Waiting(wait)) => for_records.push(wait),
+                    Err(error) => return alarm.raise(error.to_string()),
+                }
+            }
+
             for session in self.overdue(&existing, now) {
                 recovering.entry(session).or_insert_with(|| {
                     match self.successor_of(session) {
@@ -408,7 +495,6 @@ impl Sessions {
                 });
             }
             recovering.retain(|session, _| existing.binary_search(session).is_ok());
-            let mut for_records = Vec::new();
             for session in recovering.keys().copied().collect::<Vec<_>>() {
                 let commits = match datanodes.commits_of(session, self.is_forced(session)) {
                     Ok(Recovery::Done(commits)) => commits,
@@ -455,7 +541,7 @@ fn log_wait(wait: &SessionWait) {
             left_ms,
             ?nodes,
             ?chunks,
-            "expired session keeps its directories and locks: datanodes that may have its synced writes do not \
+            "silent session keeps its directories and locks: datanodes that may have its synced writes do not \
              answer; start them, or give these writes up with `cairn sessions end --force`"
         ),
     }

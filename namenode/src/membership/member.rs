@@ -294,11 +294,16 @@ impl Member {
     /// Returns the owner of a session, if the session exists; empty: opened without a certificate. A session from
     /// before a restore counts as ended, because its client may know of changes that are lost.
     pub fn owner_of(&self, session: u64) -> Result<Option<String>, Error> {
+        Ok(self.current_session(session)?.map(|session| session.owner))
+    }
+
+    /// Returns the record of a session, unless it has ended or is from before a restore.
+    pub fn current_session(&self, session: u64) -> Result<Option<cairn_proto::store::Session>, Error> {
         self.view(|view| {
             let restore =
                 if self.is_restored { records::meta(view)?.and_then(|meta| meta.restore) } else { None };
             let is_current = restore.is_none_or(|restore| session >= restore.first_session);
-            Ok(records::session(view, session)?.filter(|_| is_current).map(|session| session.owner))
+            Ok(records::session(view, session)?.filter(|_| is_current))
         })
     }
 

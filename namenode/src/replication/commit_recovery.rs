@@ -1,4 +1,4 @@
-//! Reads the commit records of a dead client from the datanodes, before its session is expired.
+//! Reads the commit records of a silent client from the datanodes, before its session expires or loses anything.
 //!
 //! `docs/decisions/0025-commit-records.md` has the reasons.
 
@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use cairn_metadata::records;
 use cairn_planner::commit_recovery::{Connected, ReplicaCommits, acknowledged, has_intact};
 use cairn_planner::proof::{self, Destruction};
-use cairn_proto::fs::{CommitRecord, SessionWait};
+use cairn_planner::tail_length;
+use cairn_proto::fs::{CommitRecord, SealChunk, SessionWait};
 use cairn_proto::limits::{COMMIT_RECORDS, MAX_COMMIT_RECORDS};
 use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode};
@@ -38,7 +39,8 @@ impl ReplicationManager {
                 if records::meta(view)?.is_none_or(|meta| meta.feature_level < COMMIT_RECORDS) {
                     return Ok(());
                 }
-                applied = records::session(view, session)?.unwrap_or_default().applied_ops;
+                let record = records::session(view, session)?.unwrap_or_default();
+                applied = record.applied_ops.max(record.recovered_ops);
                 for id in records::chunks_of_session(view, session)? {
                     match records::chunk(view, id)? {
                         Some(chunk) if chunk.tail_of != 0 => tails.push(id),
@@ -66,7 +68,26 @@ impl ReplicationManager {
         Ok(recovery)
     }
 
-    /// Forgets the answers for all sessions but those that are still being expired: a session that goes on outdates them.
+    /// Ends the write chains of these open chunks. Returns the seals of those whose datanodes can tell how many bytes were
+    /// acknowledged; `None` while some still have time to answer.
+    pub fn lengths_of(&self, chunks: &[(u64, Chunk)]) -> Option<Vec<SealChunk>> {
+        self.0.with(None, |LeaderState { polls, replicas, .. }, now_ms| {
+            // All are asked before any is waited for.
+            let ask = |(chunk, record): &(u64, Chunk)| polls.ask(replicas, (*chunk, record), now_ms);
+            let answers: Vec<_> = chunks.iter().map(ask).collect();
+
+            let mut seals = Vec::new();
+            for (&(chunk, _), answers) in chunks.iter().zip(answers) {
+                let found: Vec<_> = answers?.iter().map(|answer| answer.tail).collect();
+                if proof::demand(Destruction::Tail { replicas: &found, is_given_up: false }).is_some() {
+                    seals.push(SealChunk { chunk, length: tail_length::best(&found) });
+                }
+            }
+            Some(seals)
+        })?
+    }
+
+    /// Forgets the answers for all sessions but those that are silent: a session that goes on outdates them.
     pub fn retain_recoveries(&self, is_expiring: impl Fn(u64) -> bool) {
         self.0.with(None, |leader, _| leader.polls.retain_sessions(is_expiring));
     }

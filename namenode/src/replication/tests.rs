@@ -150,6 +150,7 @@ impl TestLeader {
                 call: 0,
                 is_one_user: false,
                 lapsed_sessions: Vec::new(),
+                revocations: None,
             },
         )
         .result

@@ -179,7 +179,8 @@ impl Client {
 
     /// Sends a mutation with a sequence number of the caller's choice.
     pub fn change_as(&self, seq: u64, op: mutation::Op) -> Outcome {
-        let write = MutationCall { seq, acked: 0, mutation: Some(Mutation { op: Some(op) }), call: 0 };
+        let write =
+            MutationCall { seq, acked: 0, mutation: Some(Mutation { op: Some(op) }), ..Default::default() };
         match self.call(call::Kind::Mutation(write)) {
             reply::Result::Outcome(outcome) => outcome,
             other => panic!("{other:?}"),

@@ -28,8 +28,12 @@ fn an_old_client_gets_no_delegation() {
     let (directory, is_delegated) = mkdir_delegated(&mut client, "old");
     assert!(!is_delegated);
     let tree = mutation::Op::DelegateTree(DelegateTree { inodes: vec![directory], ..Default::default() });
-    let write =
-        MutationCall { seq: 9, acked: 0, mutation: Some(Mutation { op: Some(tree.clone()) }), call: 0 };
+    let write = MutationCall {
+        seq: 9,
+        acked: 0,
+        mutation: Some(Mutation { op: Some(tree.clone()) }),
+        ..Default::default()
+    };
     match client.call_one(&client.addresses[0], call::Kind::Mutation(write)).unwrap().result {
         Some(reply::Result::Error(error)) => assert_eq!(Error::from(error).code, ErrorCode::NotSupported),
         other => panic!("{other:?}"),

@@ -67,7 +67,8 @@ fn namenode_rejects_a_clients_mutation_of_the_leader() {
         session: client.session,
         ..Default::default()
     });
-    let write = MutationCall { seq: 1, acked: 0, mutation: Some(Mutation { op: Some(op) }), call: 0 };
+    let write =
+        MutationCall { seq: 1, acked: 0, mutation: Some(Mutation { op: Some(op) }), ..Default::default() };
     let reply = client.call_one(&client.addresses[0], call::Kind::Mutation(write)).unwrap();
     match reply.result {
         Some(reply::Result::Error(error)) => assert_eq!(Error::from(error).code, ErrorCode::NotPermitted),

@@ -1,9 +1,10 @@
-//! Locks on files, which end with the session.
+//! Locks on files, which end with the session, or are revoked while it is silent.
 
-use cairn_proto::{Result, fs};
+use cairn_proto::{Error, Result, fs};
 use futures::future::BoxFuture;
 
 use crate::Cluster;
+use crate::delegation::BufferedFile;
 use crate::types::messages::{extract, malformed};
 
 /// Result of a lock request.
@@ -18,6 +19,17 @@ pub enum Locked {
     },
     /// Another lock conflicts with the request.
     Refused(fs::LockConflict),
+}
+
+/// Whether the uncommitted writes of a file were made under a lock that is revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coverage {
+    /// They are committed.
+    NotCovered,
+    /// They are committed only if no other client can have seen the file since.
+    Unknown,
+    /// They are dropped.
+    Covered,
 }
 
 impl Cluster {
@@ -74,6 +86,23 @@ impl Cluster {
     /// callback must not block. Only the first call of this function counts.
     pub fn on_session_lost(&self, callback: impl Fn(u64) + Send + Sync + 'static) {
         self.client().channel.on_session_lost(Box::new(callback));
+    }
+
+    /// Lets the session go on after the leader has revoked some of its state, and has `callback` called with the locked ranges
+    /// that are lost, if any. No mutation is executed until it returns, so it must not block. Only the first call counts.
+    pub fn on_revoked(&self, callback: impl Fn(&[fs::GetLock]) + Send + Sync + 'static) {
+        self.client().channel.report_revoked(Box::new(move |revocations| callback(&revocations.locks)));
+    }
+
+    /// Keeps uncommitted writes from undoing the work of a lock's next holder. For the callback of [`Cluster::on_revoked`].
+    pub fn revoke_writes(&self, coverage: impl Fn(u64) -> Coverage, error: &Error) {
+        for file in self.client().open_files.files.all().into_iter().filter(|file| file.is_dirty()) {
+            match coverage(file.number()) {
+                Coverage::NotCovered => {}
+                Coverage::Unknown => file.require_delegation(error.clone()),
+                Coverage::Covered => file.lose_with_lock(error.clone()),
+            }
+        }
     }
 
     /// Has each change of a file or a name fail if `check` does. That is called once the change has its session, so after

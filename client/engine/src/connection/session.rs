@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::limits::SESSION_LEASE_MS;
@@ -17,6 +17,8 @@ pub(crate) struct Session {
     id: u64,
     numbers: Mutex<SeqAllocator>,
     expired: AtomicBool,
+    /// The `Revocations.count` that this client has handled.
+    revocations: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -38,6 +40,8 @@ pub(crate) struct MutationSeq {
     seq: u64,
     /// The caller's own number for what it does.
     call: Option<u64>,
+    /// The revocations that were handled before the number was allocated. After another, the mutation is not executed.
+    revocations: u64,
 }
 
 impl Session {
@@ -50,7 +54,12 @@ impl Session {
             renewed: sent,
             lease: Duration::from_millis(SESSION_LEASE_MS),
         };
-        Arc::new(Session { id, numbers: Mutex::new(numbers), expired: AtomicBool::new(false) })
+        Arc::new(Session {
+            id,
+            numbers: Mutex::new(numbers),
+            expired: AtomicBool::new(false),
+            revocations: AtomicU64::new(0),
+        })
     }
 
     /// Continues the session of a process that has ended, with sequence numbers from `next` on. Also returns the numbers
@@ -61,8 +70,10 @@ impl Session {
         in_doubt: impl Iterator<Item = u64>,
     ) -> (Arc<Session>, Vec<MutationSeq>) {
         let session = Session::new(id, Instant::now());
-        let in_doubt: Vec<_> =
-            in_doubt.map(|seq| MutationSeq { session: Arc::clone(&session), seq, call: None }).collect();
+        // They are resolved by mutations without effect, which no revocation concerns.
+        let resumed =
+            |seq| MutationSeq { session: Arc::clone(&session), seq, call: None, revocations: u64::MAX };
+        let in_doubt: Vec<_> = in_doubt.map(resumed).collect();
         session.numbers().next = next;
         session.numbers().unanswered.extend(in_doubt.iter().map(MutationSeq::seq));
         (session, in_doubt)
@@ -78,7 +89,12 @@ impl Session {
         let seq = numbers.next;
         numbers.next += 1;
         numbers.unanswered.insert(seq);
-        MutationSeq { session: Arc::clone(self), seq, call: repeated_call::current() }
+        MutationSeq {
+            session: Arc::clone(self),
+            seq,
+            call: repeated_call::current(),
+            revocations: self.revocations(),
+        }
     }
 
     /// Returns the highest number such that it and all lower ones are answered.
@@ -118,6 +134,15 @@ impl Session {
         self.numbers().lease / 6
     }
 
+    pub(crate) fn revocations(&self) -> u64 {
+        self.revocations.load(Ordering::Acquire)
+    }
+
+    /// Records that everything which rested on these revocations is marked, so that new mutations may be executed.
+    pub(crate) fn acknowledge_revocations(&self, count: u64) {
+        self.revocations.store(count, Ordering::Release);
+    }
+
     /// Marks the session as expired.
     pub(crate) fn expire(&self) {
         self.expired.store(true, Ordering::Release);
@@ -143,6 +168,10 @@ impl MutationSeq {
 
     pub(crate) fn call(&self) -> Option<u64> {
         self.call
+    }
+
+    pub(crate) fn revocations(&self) -> u64 {
+        self.revocations
     }
 }
 

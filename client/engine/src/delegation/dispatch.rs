@@ -26,6 +26,13 @@ enum OnReturn {
     Fail,
 }
 
+/// The circumstances in which a mutation was sent.
+struct Sent {
+    session: Arc<Session>,
+    /// As in the state of the delegations.
+    revocations: u64,
+}
+
 impl Namespace {
     /// Applies a mutation: locally in delegated directories, else at the namenode.
     pub(crate) async fn mutate(
@@ -105,12 +112,13 @@ impl Namespace {
                 (ask.delegate, ask.delegate_shared) = (ask.delegate || delegates, shared);
             }
             // After a timeout, it may be applied all the same, and move the end of a file.
+            let revocations = self.delegations.lock().revocations;
             let done = self
                 .channel
                 .mutate_in(&session, cred, sent)
                 .await
                 .inspect_err(|_| self.start_file_returns(&effects.inodes))?;
-            self.apply_update(&session, &effects.update, &done).await;
+            self.apply_update(&Sent { session, revocations }, &effects.update, &done).await;
             drop(changing);
             self.record_change(cred, op, effects).await;
             return Ok(match &done {
@@ -342,7 +350,7 @@ impl Namespace {
     }
 
     /// Updates the delegated directories after the namenode has applied an operation.
-    async fn apply_update(&self, session: &Arc<Session>, after: &LocalUpdate, done: &outcome::Result) {
+    async fn apply_update(&self, sent: &Sent, after: &LocalUpdate, done: &outcome::Result) {
         let attr = match done {
             outcome::Result::Attr(attr) => Some(*attr),
             outcome::Result::Created(created) => created.attr,
@@ -358,7 +366,7 @@ impl Namespace {
         };
         match (after, attr) {
             (LocalUpdate::Made(place), Some(attr)) if attr.delegated => {
-                self.delegations.add_delegated(session, place.clone(), attr, done);
+                self.delegations.add_delegated(sent, place.clone(), attr, done);
             }
             (LocalUpdate::Removed(place), _) => {
                 let mut state = self.delegations.lock();
@@ -475,10 +483,11 @@ impl Delegations {
         self.lock().tree.child(from.0, &from.1).ok()
     }
 
-    /// Adds a delegated directory to the session, unless its delegation was already recalled.
-    fn add_delegated(&self, session: &Arc<Session>, place: Place, attr: fs::Attr, done: &outcome::Result) {
-        let mut state = self.lock();
-        if session.expired() || state.recalled_early.remove(&attr.inode).is_some() {
+    /// Adds a delegated directory to the session, unless its delegation was already recalled, or may have been revoked.
+    fn add_delegated(&self, sent: &Sent, place: Place, attr: fs::Attr, done: &outcome::Result) {
+        let (mut state, session) = (self.lock(), &sent.session);
+        let is_recalled = state.recalled_early.remove(&attr.inode).is_some();
+        if session.expired() || is_recalled || state.revocations != sent.revocations {
             return;
         }
         match &state.session {

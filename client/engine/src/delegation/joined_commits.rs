@@ -27,7 +27,9 @@ pub(super) fn join<'a>(ops: impl Iterator<Item = &'a DelegatedOp>) -> (Vec<Deleg
 /// Appends the next commit to an earlier one; false: they stay apart.
 fn try_append(op: &mut DelegatedOp, next: &DelegatedOp) -> bool {
     let Some(kind) = next.mutation.as_ref().and_then(plain_commit) else { return false };
-    if op.mutation.as_ref().and_then(plain_commit) != Some(kind) {
+    if op.mutation.as_ref().and_then(plain_commit) != Some(kind)
+        || op.needs_delegation != next.needs_delegation
+    {
         return false;
     }
     let (Some(file), Some(next_file)) = (only_file_mut(op), next.mutation.as_ref().and_then(only_file))
@@ -96,7 +98,7 @@ mod tests {
             ..FileCommit::default()
         };
         let op = mutation::Op::Commit(CommitExtents { files: vec![file] });
-        DelegatedOp { time_ns, inode: 0, mutation: Some(Mutation { op: Some(op) }) }
+        DelegatedOp { time_ns, inode: 0, mutation: Some(Mutation { op: Some(op) }), ..Default::default() }
     }
 
     fn extents(op: &DelegatedOp) -> &[Extent] {

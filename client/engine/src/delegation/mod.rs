@@ -10,8 +10,8 @@
 //!
 //! A delegated operation is on no disk until the namenode has acknowledged it: `fsync` waits for that, and so
 //! does any other client that accesses the directory. If this client dies before, and has no successor, the latest delegated
-//! operations are lost; each of them whole, and none but the latest. Writes that are not committed when a delegation
-//! ends are dropped ([`revocation`]).
+//! operations are lost; each of them whole, and none but the latest. [`revocation`] has what happens to
+//! unsent changes when a delegation ends without a return.
 
 mod buffered_files;
 mod change_history;
@@ -140,6 +140,9 @@ struct State {
     returns: u64,
     /// Time at which the loans of all delegated inodes have lapsed.
     loans_lapse: Option<Instant>,
+    /// Number of revocations so far, and of the last operation that was made before one.
+    revocations: u64,
+    last_contested: u64,
 }
 
 impl State {
@@ -168,7 +171,7 @@ impl State {
         }
         let lost = ErrorCode::SessionExpired.because("changes in delegated directories are lost");
         self.revoke(&open_files.all(), &lost);
-        self.lose_operations(self.acknowledged.len(), &lost);
+        self.lose_operations(self.acknowledged.len(), &lost.clone().into());
         if delegated_ops > 0 {
             // Waiters and later syncs must not take these operations for done.
             self.losses().record(lost);
@@ -182,6 +185,7 @@ impl State {
             write_back: Arc::clone(&self.write_back),
             trees: self.trees,
             returns: self.returns,
+            revocations: self.revocations,
             ..State::default()
         };
         true

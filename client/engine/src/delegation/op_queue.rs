@@ -12,10 +12,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::revocation::Acknowledged;
-use super::{ClosedFile, Delegations, Namespace, State, joined_commits};
+use super::{BufferedFiles, ClosedFile, Delegations, Namespace, State, joined_commits};
+use crate::connection::channel::{Channel, NO_TIMEOUT};
 use crate::connection::session::Session;
 use crate::types::messages::committed_file;
 use crate::write_back::errseq::ErrSeqCursor;
+use crate::write_back::fate::CommitGuard;
 use crate::write_back::records::{Operation, Part};
 use crate::write_back::{Item, request};
 
@@ -47,23 +49,47 @@ pub(super) struct QueuedOp {
     pub(super) ops: Vec<fs::DelegatedOp>,
     /// What the last of them stores of the replay log.
     pub(super) part: Option<Part>,
+    /// Of a commit of buffered writes.
+    pub(super) guard: Option<CommitGuard>,
     /// The inode that the namenode does not know, or knows with its old content or name, before the operation is applied.
     pending_inode: Option<u64>,
     reply: Option<Reply>,
     queued_at: Instant,
 }
 
-/// [`QueuedOp::ops`] and [`QueuedOp::part`].
+/// [`QueuedOp::ops`], [`QueuedOp::part`] and [`QueuedOp::guard`].
 #[derive(Default)]
 pub(crate) struct Ops {
     pub(crate) ops: Vec<fs::DelegatedOp>,
     pub(crate) part: Option<Part>,
+    pub(crate) guard: Option<CommitGuard>,
 }
 
 impl Ops {
     /// Returns one operation that creates nothing, and is not in the replay log.
     pub(super) fn single(time_ns: i64, op: fs::mutation::Op) -> Ops {
-        Ops { ops: vec![delegated(time_ns, None, op)], part: None }
+        Ops { ops: vec![delegated(time_ns, None, op)], ..Ops::default() }
+    }
+
+    /// Returns an operation without effect, which keeps the numbers of the others.
+    pub(super) fn nothing() -> Ops {
+        Ops::single(0, fs::mutation::Op::Commit(fs::CommitExtents::default()))
+    }
+}
+
+impl QueuedOp {
+    /// Applies the guard of a commit. One that must not be sent fails, and leaves its place empty.
+    fn check(&mut self) {
+        let Some(Err(error)) = self.guard.as_ref().map(|guard| guard.apply_to_delegated(&mut self.ops))
+        else {
+            return;
+        };
+        Ops { ops: self.ops, part: self.part, guard: self.guard } = Ops::nothing();
+
+        // The receiver may be gone. The empty place has one that always is.
+        if let Some(reply) = self.reply.replace(oneshot::channel().0) {
+            drop(reply.send(Err(error)));
+        }
     }
 }
 
@@ -80,7 +106,8 @@ enum Step {
 
 /// Returns the delegated operation for a mutation that was made at `time_ns`; `inode`: the one that it creates.
 pub(super) fn delegated(time_ns: i64, inode: Option<u64>, op: fs::mutation::Op) -> fs::DelegatedOp {
-    fs::DelegatedOp { time_ns, inode: inode.unwrap_or(0), mutation: Some(fs::Mutation { op: Some(op) }) }
+    let mutation = Some(fs::Mutation { op: Some(op) });
+    fs::DelegatedOp { time_ns, inode: inode.unwrap_or(0), mutation, needs_delegation: false }
 }
 
 fn first_op(ops: &[fs::DelegatedOp]) -> Option<&fs::mutation::Op> {
@@ -135,9 +162,11 @@ impl State {
         let log = self.write_back.log.get().filter(|_| is_needed);
         let stamp =
             log.map(|log| log.operation(Operation { op: op.clone(), subjects: subjects.clone() }, request));
-        if let Some(number) =
-            self.push_back(Ops { ops: vec![op], part: stamp.map(Part::of_operation) }, inode, None)
-        {
+        if let Some(number) = self.push_back(
+            Ops { ops: vec![op], part: stamp.map(Part::of_operation), guard: None },
+            inode,
+            None,
+        ) {
             self.last_change = number;
             self.acknowledged.push_back(Acknowledged { stamp, subjects, items });
         }
@@ -146,7 +175,7 @@ impl State {
     /// Gives operations their place in the order, and returns its number.
     pub(super) fn push_back(
         &mut self,
-        Ops { ops, part }: Ops,
+        Ops { ops, part, guard }: Ops,
         pending_inode: Option<u64>,
         reply: Option<Reply>,
     ) -> Option<u64> {
@@ -164,7 +193,15 @@ impl State {
         if let Some(pending_inode) = pending_inode {
             self.pending_inodes.insert(pending_inode, self.submitted);
         }
-        self.queue.push_back(QueuedOp { number: self.submitted, ops, part, pending_inode, reply, queued_at });
+        self.queue.push_back(QueuedOp {
+            number: self.submitted,
+            ops,
+            part,
+            guard,
+            pending_inode,
+            reply,
+            queued_at,
+        });
         Some(self.submitted)
     }
 
@@ -227,7 +264,12 @@ impl State {
     }
 
     /// Records the outcomes of a batch. False: an acknowledged operation was rejected.
-    fn record_outcomes(&mut self, batch: Vec<QueuedOp>, outcomes: Vec<fs::Outcome>) -> bool {
+    fn record_outcomes(
+        &mut self,
+        batch: Vec<QueuedOp>,
+        outcomes: Vec<fs::Outcome>,
+        files: &dyn BufferedFiles,
+    ) -> bool {
         let mut all_done = true;
         let mut outcomes = outcomes.into_iter();
         for queued in batch {
@@ -258,8 +300,12 @@ impl State {
                 (None, Ok(_)) => drop(self.acknowledged.pop_front()),
                 (None, Err(error)) => {
                     tracing::error!(%error, "delegated change failed: an acknowledged change is lost");
-                    self.lose_operations(1, &error);
-                    self.losses().record(error);
+                    if queued.number <= self.last_contested {
+                        self.lose_contested(queued.pending_inode, &error, files);
+                    } else {
+                        self.lose_operations(1, &error.clone().into());
+                        self.losses().record(error);
+                    }
                     all_done = false;
                 }
             }
@@ -272,12 +318,17 @@ impl State {
 
 impl Delegations {
     /// Adds delegated operations for one entry of the log, and waits for the outcome of the last, or the first error.
-    pub(super) async fn perform(&self, Ops { ops, part }: Ops) -> Result<fs::outcome::Result> {
-        let part = part.or_else(|| Part::of_request(request::of(first_op(&ops)?)));
+    pub(super) async fn perform(&self, mut ops: Ops) -> Result<fs::outcome::Result> {
+        ops.part = ops.part.or_else(|| Part::of_request(request::of(first_op(&ops.ops)?)));
+        // A commit of buffered writes that had timed out would be made again, and be applied twice.
+        let deadline =
+            if ops.guard.is_some() { Instant::now() + NO_TIMEOUT } else { self.patience.deadline() };
+
         let (reply, outcome) = oneshot::channel();
-        self.lock().push_back(Ops { ops, part }, None, Some(reply));
+        self.lock().push_back(ops, None, Some(reply));
         self.hurry(u64::MAX);
-        match self.patience.wait(self.patience.deadline(), outcome).await {
+
+        match self.patience.wait(deadline, outcome).await {
             Some(Ok(result)) => result,
             Some(Err(_)) => Err(ErrorCode::SessionExpired.because("its delegated operations are lost")),
             None => Err(ErrorCode::Timeout.because("delegated operations are not applied")),
@@ -380,7 +431,7 @@ impl Delegations {
                 fs::DelegatedOpsOutcome { outcomes: vec![outcome; sent], must_return: true }
             }
         };
-        let all_done = state.record_outcomes(batch, done.outcomes);
+        let all_done = state.record_outcomes(batch, done.outcomes, &*self.open_files);
         drop(state);
         self.done.notify_waiters();
         done.must_return || !all_done
@@ -426,13 +477,37 @@ fn for_each_op(done: fs::outcome::Result, counts: &[usize]) -> fs::outcome::Resu
 }
 
 /// Returns what a batch stores of the replay log, with the indexes that the operations have after they are joined.
-fn take_parts(batch: &mut [QueuedOp], counts: &[usize]) -> Vec<Part> {
+fn parts_of(batch: &[QueuedOp], counts: &[usize]) -> Vec<Part> {
     let mut indexes = (0..).zip(counts).flat_map(|(index, count)| std::iter::repeat_n(index, *count));
-    let part = |queued: &mut QueuedOp| {
+    let part = |queued: &QueuedOp| {
         let index = indexes.nth(queued.ops.len() - 1)?;
-        Some(Part { index, ..queued.part.take()? })
+        Some(Part { index, ..queued.part.clone()? })
     };
-    batch.iter_mut().filter_map(part).collect()
+    batch.iter().filter_map(part).collect()
+}
+
+/// Sends a batch, and returns an outcome for each of its operations. There is no timeout while the session lives: the batch is
+/// applied once and in order, or never.
+async fn send(
+    channel: &Channel,
+    session: &Arc<Session>,
+    batch: &mut [QueuedOp],
+) -> Result<fs::outcome::Result> {
+    loop {
+        // Before the checks: a revocation that they miss then keeps the batch from being executed.
+        let seq = session.next_seq();
+        batch.iter_mut().for_each(QueuedOp::check);
+
+        let (ops, counts) = joined_commits::join(batch.iter().flat_map(|queued| &queued.ops));
+        let last = batch.last().map_or(0, |queued| queued.number);
+        let op = fs::mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last });
+
+        if let Some(done) =
+            request::storing(parts_of(batch, &counts), channel.mutate_checked(seq, op)).await?
+        {
+            return Ok(for_each_op(done, &counts));
+        }
+    }
 }
 
 /// Sends queued operations for as long as the client exists.
@@ -449,14 +524,8 @@ pub(super) async fn run(namespace: Weak<Namespace>) {
         if batch.is_empty() {
             continue;
         }
-        let (ops, counts) = joined_commits::join(batch.iter().flat_map(|queued| &queued.ops));
-        let parts = take_parts(&mut batch, &counts);
-        let last = batch.last().map_or(0, |queued| queued.number);
-        let op = fs::mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last });
-        // Without a timeout while the session lives: the batch is applied once and in order, or never.
-        let outcome =
-            request::storing(parts, namespace.channel.mutate_lasting(&session, &fs::Cred::root(), op)).await;
-        if delegations.complete_batch(&session, batch, outcome.map(|done| for_each_op(done, &counts))) {
+        let outcome = send(&namespace.channel, &session, &mut batch).await;
+        if delegations.complete_batch(&session, batch, outcome) {
             namespace.return_all();
         }
     }

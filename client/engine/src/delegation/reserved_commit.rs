@@ -15,8 +15,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::op_queue::{Ops, delegated};
-use super::{BufferedFile, Delegations, NearestQuota, State};
+use super::{BufferedFile, Delegations, State};
 use crate::write_back::errseq::ErrSeqCursor;
+use crate::write_back::fate::CommitGuard;
 use crate::write_back::records::{Part, Settled};
 
 /// Maximum number of pending operations with which another commit is recorded: a replica keeps no more records.
@@ -47,6 +48,8 @@ pub(crate) struct QueuedCommit {
     pub(crate) truncates: bool,
     /// The writes in the replay log that it stores.
     pub(crate) settles: Option<Settled>,
+    /// If it stores buffered writes.
+    pub(crate) guard: Option<CommitGuard>,
 }
 
 /// The place of a commit in the order of delegated operations, while its bytes are on their way.
@@ -92,6 +95,7 @@ impl QueuedCommit {
         Ops {
             ops: ops.into_iter().map(|op| delegated(self.time_ns, None, op)).collect(),
             part: self.settles.map(Part::of_writes),
+            guard: self.guard,
         }
     }
 }
@@ -123,19 +127,13 @@ impl Delegations {
         self.lock().commit_path(inode, cursor)
     }
 
-    /// Adds a commit whose bytes are on disk, and waits for its outcome. Below a quota, the namenode decides whether they
-    /// have room, perhaps after it has recalled reservations.
+    /// Adds a commit whose bytes are on disk, and waits for its outcome. The namenode may have to recall something first:
+    /// reservations below a quota, or the file itself after a revocation.
     pub(crate) async fn commit(&self, mut commit: QueuedCommit) -> Result<fs::outcome::Result> {
-        let mut may_be_limited = false;
         if let Some(fs::file_commit::Target::Inode(inode)) = commit.file.target {
             commit.file.checks_quota = self.is_below_quota(inode);
-            // A removed file still counts towards its quota.
-            may_be_limited = commit.file.checks_quota
-                || (!commit.truncates && self.quota_of(inode) == NearestQuota::Unknown);
         }
-        if !may_be_limited {
-            return self.perform(commit.into_ops()).await;
-        }
+
         let (session, deadline) = (self.lock().session.clone(), self.patience.deadline());
         loop {
             match self.perform(commit.clone().into_ops()).await {
@@ -261,7 +259,7 @@ impl ReservedCommit {
         }
     }
 
-    fn fill(&self, Ops { ops, part }: Ops) {
+    fn fill(&self, Ops { ops, part, guard }: Ops) {
         let mut state = self.delegations.lock();
         // After the end of its session, the queue has later numbers only.
         if let Ok(index) = state.queue.binary_search_by_key(&self.number, |queued| queued.number) {
@@ -269,6 +267,7 @@ impl ReservedCommit {
             debug_assert!(place.ops.is_empty() && !ops.is_empty(), "a place is filled once");
             place.ops = ops;
             place.part = part;
+            place.guard = guard;
         }
         self.delegations.wake_sender(&mut state);
     }
@@ -278,7 +277,7 @@ impl Drop for ReservedCommit {
     /// Commits nothing, so that the operations behind the reserved place can go on.
     fn drop(&mut self) {
         if self.outcome.is_some() {
-            self.fill(Ops::single(0, fs::mutation::Op::Commit(fs::CommitExtents::default())));
+            self.fill(Ops::nothing());
         }
     }
 }

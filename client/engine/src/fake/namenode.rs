@@ -275,6 +275,7 @@ impl Shared {
                     call: 0,
                     is_one_user: false,
                     lapsed_sessions: Vec::new(),
+                    revocations: write.revocations,
                 };
                 reply::Result::Outcome(self.apply(command))
             }

@@ -1,10 +1,11 @@
 //! State that the files of one cluster share: the leader, the lanes, the readers, the memory.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_proto::{DelegationConflict, Error, ErrorCode, Result};
+use cairn_proto::{DelegationConflict, Error, ErrorCode, Result, fs};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -121,6 +122,12 @@ impl Client {
                 client.recalled(recalled);
             }
         }));
+        let weak = Arc::downgrade(&client);
+        client.channel.on_revoked(Box::new(move |revocations| {
+            if let Some(client) = weak.upgrade() {
+                client.revoked(revocations);
+            }
+        }));
         cairn_host::spawn(tend(Arc::downgrade(&client), Arc::clone(&client.reservations.return_due)));
         cairn_host::spawn(close_idle_files(
             Arc::downgrade(&client),
@@ -139,6 +146,20 @@ impl Client {
         let lost = ErrorCode::SessionExpired.because(format!("writes were lost with session {session}"));
         self.open_files.files.all().into_iter().for_each(|file| file.abandon(lost.clone()));
         cairn_host::spawn(async move { self.registrations.register_again(&self).await });
+    }
+
+    /// Gives up what rests on being the only writer. The leader does not say which delegations it has revoked.
+    fn revoked(&self, revocations: &fs::Revocations) {
+        // First, so that no further append relies on a delegation.
+        self.namespace.contest();
+
+        let recovered: BTreeMap<u64, u64> =
+            revocations.recovered.iter().map(|file| (file.inode, file.size)).collect();
+        for file in self.open_files.files.all() {
+            file.contest(recovered.get(&file.number()).copied().unwrap_or(0));
+        }
+
+        revocations.reservations.iter().for_each(|&key| self.reservations.recall(key));
     }
 
     /// Returns the reservations and delegations that the leader has recalled.

@@ -31,6 +31,8 @@ pub enum Cause {
     Crash = 3,
     /// There was no room for pages of a mapping. The kernel reports that to the next sync, as on a local disk.
     RefusedPages = 4,
+    /// Another client has changed the directory while this one was silent.
+    Revocation = 5,
 }
 
 /// What a program does with a file or directory that has lost changes.
@@ -72,14 +74,16 @@ pub enum Verdict {
 /// Returns the result of a call. `is_open`: the file still has descriptors, which share the kernel's pages and size with any
 /// new one. `docs/reference/mount-failures.md` prints this table.
 pub fn verdict(cause: Cause, call: Call, is_open: bool) -> Verdict {
-    use Cause::{Crash, Expiry, Failure, NoRoom, RefusedPages};
+    use Cause::{Crash, Expiry, Failure, NoRoom, RefusedPages, Revocation};
     match (cause, is_open, call) {
         (RefusedPages, true, Call::Use | Call::Open | Call::OpenToReset | Call::Access) => Verdict::Works,
         (_, true, Call::Close) => Verdict::FailsWithCause,
         (RefusedPages, true, Call::Sync | Call::Reset) => Verdict::Clears,
-        (Failure | Expiry | NoRoom | Crash, true, Call::Use | Call::Sync) => Verdict::FailsWithCause,
+        (Failure | Expiry | NoRoom | Crash | Revocation, true, Call::Use | Call::Sync) => {
+            Verdict::FailsWithCause
+        }
         (
-            Failure | Expiry | NoRoom | Crash,
+            Failure | Expiry | NoRoom | Crash | Revocation,
             true,
             Call::Open | Call::OpenToReset | Call::Access | Call::Reset,
         ) => Verdict::Fails,
@@ -211,8 +215,15 @@ mod tests {
 
     #[test]
     fn the_manual_prints_the_table() {
-        let causes = [Cause::Failure, Cause::Expiry, Cause::NoRoom, Cause::Crash, Cause::RefusedPages];
-        let columns = [(&causes[..4], true), (&causes[4..], true), (&causes[..], false)];
+        let causes = [
+            Cause::Failure,
+            Cause::Expiry,
+            Cause::NoRoom,
+            Cause::Crash,
+            Cause::Revocation,
+            Cause::RefusedPages,
+        ];
+        let columns = [(&causes[..5], true), (&causes[5..], true), (&causes[..], false)];
         let rows = [
             (Call::Use, "`read`, `write`, `ftruncate`, a new lock"),
             (Call::Close, "a writer's `close`"),

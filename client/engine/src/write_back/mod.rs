@@ -6,6 +6,7 @@
 
 mod arena;
 pub(crate) mod errseq;
+pub(crate) mod fate;
 mod incomplete;
 mod loss;
 pub(crate) mod plan;

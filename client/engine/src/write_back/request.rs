@@ -6,12 +6,14 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::leader_mutation;
 
 use super::ReplayLog;
+use super::fate::CommitGuard;
 use super::records::Part;
 
 tokio::task_local! {
     static REQUEST: Option<u64>;
     static PROGRESS: u64;
     static PARTS: Vec<Part>;
+    static GUARD: Option<CommitGuard>;
 }
 
 /// A request that a successor gets again if this process ends before the answer. Drop it after the answer.
@@ -112,6 +114,16 @@ pub(crate) fn is_change(op: &Op) -> bool {
 /// Runs `work`, whose one commit or series of delegated operations stores these records.
 pub(crate) fn storing<F: Future>(parts: Vec<Part>, work: F) -> impl Future<Output = F::Output> {
     PARTS.scope(parts, work)
+}
+
+/// Runs `work`, whose one commit stores buffered writes if it has a guard.
+pub(crate) fn guarded<F: Future>(guard: Option<CommitGuard>, work: F) -> impl Future<Output = F::Output> {
+    GUARD.scope(guard, work)
+}
+
+/// Returns the guard of a mutation of the calling task.
+pub(crate) fn guard_of(op: &Op) -> Option<CommitGuard> {
+    if let Op::Commit(_) = op { GUARD.try_with(Clone::clone).ok().flatten() } else { None }
 }
 
 /// What depends on the outcome of a mutation.

@@ -132,7 +132,7 @@ impl MountState {
         programs.listed.insert(process);
     }
 
-    fn covered_files(&self, owner: LockOwner) -> BTreeSet<u64> {
+    pub(super) fn covered_files(&self, owner: LockOwner) -> BTreeSet<u64> {
         let programs = self.locks.programs_of(owner);
         let mut files = self.programs.lock().files_of(&programs);
         files.insert(owner.inode);

@@ -111,7 +111,12 @@ impl MountState {
 
     /// To be called before the locks of an expired session are forgotten.
     pub(super) fn raise_fence(&self, session: u64) {
-        for (number, programs) in self.locks.exclusive_in(session) {
+        self.fence_programs(self.locks.exclusive_in(session));
+    }
+
+    /// Refuses the changes of programs until the handles through which they held an exclusive lock are closed.
+    pub(super) fn fence_programs(&self, holders: Vec<(u64, BTreeSet<Program>)>) {
+        for (number, programs) in holders {
             // Under the lock, so that a release either precedes this or finds the number.
             let mut lost = self.locks.fence.lost.lock();
             let Some(handle) = self.files.get(number) else { continue };
@@ -130,13 +135,18 @@ impl MountState {
     pub(super) async fn lower_fence(&self, number: u64) {
         let Some(programs) = self.locks.fence.lost.lock().get(&number).cloned() else { return };
         // Pages that were changed under the lost lock have to be refused, too.
-        let mut inodes = self.programs.lock().files_of(&programs);
+        let inodes = self.programs.lock().files_of(&programs);
+        self.drop_mapped_pages(inodes).await;
+        self.locks.fence.lost.lock().remove(&number);
+    }
+
+    /// Has the kernel write back and drop the pages of those of these files that may be mapped.
+    pub(super) async fn drop_mapped_pages(&self, mut inodes: BTreeSet<u64>) {
         inodes.retain(|&inode| self.cache.get(inode, Inode::is_mappable));
         for inode in inodes {
             if let Err(error) = self.invalidate_pages(inode, ALL).await {
                 tracing::warn!(inode, %error, "pages not dropped after a lost lock");
             }
         }
-        self.locks.fence.lost.lock().remove(&number);
     }
 }

@@ -21,6 +21,7 @@ use crate::programs::Program;
 
 mod coherence;
 pub(crate) mod fence;
+mod revoked;
 mod waits;
 mod wal_index;
 
@@ -333,11 +334,10 @@ impl MountState {
                 request.owner,
                 mount.cluster.session_id().map(|session| (session, request.handle)),
             );
-            let answer = mount.cluster.set_lock(request.to_proto(), only_in).await;
+            let answer = mount.send_request(request, only_in).await;
             let mut refreshed = Ok(());
             match &answer {
                 Ok(Locked::Done { session, attr }) => {
-                    mount.locks.update(request.owner, request.handle, *session, request.range);
                     if request.range.mode() != LockMode::Unlocked {
                         if let Some(handle) = mount.files.get(request.handle) {
                             mount.locks.add_programs(request.owner, [request.program, handle.opener]);
@@ -360,6 +360,12 @@ impl MountState {
                         }
                         return Err(lost());
                     }
+                    // The request has waited through an outage in which the handle has lost another lock.
+                    let has_lost_locks =
+                        mount.files.get(request.handle).is_some_and(|it| it.has_lost_locks());
+                    if has_lost_locks && request.range.mode() != LockMode::Unlocked {
+                        refreshed = Err(lost());
+                    }
                 }
                 Ok(Locked::Refused(_)) => mount.locks.rejected(request.owner, &request.range),
                 // Programs do not repeat an unlock, and the session may outlast the outage.
@@ -371,6 +377,22 @@ impl MountState {
             mount.locks.record_request(request.owner, None);
             refreshed.and(answer)
         })
+    }
+
+    /// Sends a request, and records it if it is granted.
+    async fn send_request(&self, request: LockRequest, only_in: Option<u64>) -> Result<Locked> {
+        loop {
+            let before = *self.locks.revocations.lock();
+            let answer = self.cluster.set_lock(request.to_proto(), only_in).await?;
+            let Locked::Done { session, .. } = answer else { return Ok(answer) };
+
+            // A reply from before an outage may grant a lock that has been revoked since.
+            let revocations = self.locks.revocations.lock();
+            if *revocations == before {
+                self.locks.update(request.owner, request.handle, session, request.range);
+                return Ok(answer);
+            }
+        }
     }
 
     /// Undoes a request whose result is unknown to the caller, which assumes that its previous

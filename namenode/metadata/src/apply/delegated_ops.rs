@@ -1,24 +1,25 @@
 //! Operations that a client has already done in its delegated directories (`sessions::delegation`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_proto::ErrorCode;
 use cairn_proto::acl::DEFAULT;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
-    ApplyDelegatedOps, CommitMode, CreateFile, Cred, DelegatedOp, DelegatedOpsOutcome, ExpireSession,
-    FileCommit, FileKind, Link, Mkdir, Mknod, NodeRef, RemoveXattr, ReturnDelegations, Rmdir, SetAttr,
-    SetXattr, Symlink, Unlink, file_commit, outcome,
+    ApplyDelegatedOps, CommitMode, CommitRecord, CreateFile, Cred, DelegatedOp, DelegatedOpsOutcome,
+    FileCommit, FileKind, Link, Mkdir, Mknod, NodeRef, RecoveredFile, RemoveXattr, Rename, ReturnDelegations,
+    Rmdir, SetAttr, SetXattr, Symlink, Unlink, file_commit, outcome,
 };
-use cairn_proto::limits::{COMMIT_RECORDS, LEVEL_0_2, LEVEL_0_3, MAX_DELEGATED_OPS};
+use cairn_proto::limits::{COMMIT_RECORDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_5, MAX_DELEGATED_OPS};
+use cairn_proto::store::Session;
 use prost::Message;
 
 use crate::accounting::portion;
 use crate::apply::operation;
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::resolve::node_ref;
-use crate::sessions::delegation;
-use crate::store::Table;
+use crate::sessions::{delegation, revocation};
+use crate::store::{StoreError, Table};
 use crate::txn::batch::Batch;
 use crate::txn::client_assigned::ClientAssigned;
 use crate::{confinement, key, records};
@@ -38,6 +39,14 @@ pub(crate) fn series(
     let record = batch.session(session)?;
     let has_private_files = delegation::has_private_files(batch.meta.feature_level, &record);
     let uid = if batch.meta.feature_level >= LEVEL_0_3 { cred.uid } else { 0 };
+
+    // First: the series itself changes the versions of its directories.
+    let has_revocations = record.revocations.as_ref().is_some_and(|revocations| revocations.count > 0);
+    if record.may_regain {
+        let named: BTreeSet<u64> = request.ops.iter().flat_map(named_inodes).flatten().collect();
+        named.into_iter().try_for_each(|inode| revocation::regain(batch, session, inode))?;
+    }
+
     batch.client_assigned = Some(ClientAssigned {
         reserved: record.reserved,
         has_private_files,
@@ -54,7 +63,16 @@ pub(crate) fn series(
                 (delegated_op.time_ns, delegated_op.inode, false);
             client_assigned.quota = 0;
         }
-        outcomes.push(operation::attempt(batch, |batch| perform(batch, cred, session, delegated_op))?);
+        let outcome = operation::attempt(batch, |batch| {
+            if has_revocations {
+                spare_later_work(batch, session, delegated_op)?;
+            }
+            perform(batch, cred, session, delegated_op)
+        })?;
+        if has_revocations && matches!(outcome.result, Some(outcome::Result::Error(_))) {
+            bar_directories(batch, session, delegated_op)?;
+        }
+        outcomes.push(outcome);
     }
     let client_assigned = batch.client_assigned.take().unwrap_or_default();
     let mut record = batch.session(session)?;
@@ -62,20 +80,94 @@ pub(crate) fn series(
     if batch.meta.feature_level >= COMMIT_RECORDS {
         record.applied_ops = record.applied_ops.max(request.last);
     }
+    if let Some(revocations) = record.revocations.as_mut().filter(|_| request.last >= record.recovered_ops) {
+        // The client has caught up with its commit records.
+        revocations.recovered.clear();
+    }
     batch.set_record(Table::Session, &key::one(session), &record);
     Ok(outcome::Result::DelegatedOps(DelegatedOpsOutcome { outcomes, must_return: client_assigned.limited }))
 }
 
-/// Applies the commits of a session that ends, as the datanodes have them on record, unless they were applied before.
-pub(crate) fn recover(batch: &mut Batch, request: &ExpireSession) -> ApplyResult<()> {
-    let session = request.session;
-    let Some(record) = records::session(batch, session)?.filter(|_| !request.commits.is_empty()) else {
-        return Ok(());
+fn op_of(delegated_op: &DelegatedOp) -> Option<&Op> {
+    delegated_op.mutation.as_ref()?.op.as_ref()
+}
+
+/// Returns the directories whose entries an operation changes, or the inode whose attributes it does.
+fn named_inodes(delegated_op: &DelegatedOp) -> [Option<u64>; 2] {
+    let number = |at: &Option<NodeRef>| at.as_ref().map(|at| at.inode);
+    match op_of(delegated_op) {
+        Some(
+            Op::Create(CreateFile { at, .. })
+            | Op::Mkdir(Mkdir { at, .. })
+            | Op::Mknod(Mknod { at, .. })
+            | Op::Symlink(Symlink { at, .. })
+            | Op::Unlink(Unlink { at, .. })
+            | Op::Rmdir(Rmdir { at })
+            | Op::Link(Link { at, .. })
+            | Op::SetAttr(SetAttr { at, .. })
+            | Op::SetXattr(SetXattr { at, .. })
+            | Op::RemoveXattr(RemoveXattr { at, .. }),
+        ) => [number(at), None],
+        Some(Op::Rename(request)) => [number(&request.from), number(&request.to)],
+        _ => [None, None],
+    }
+}
+
+/// As [`revocation::spare_later_work`], for the inode that an operation removes or replaces, or whose permissions or extended
+/// attributes it changes.
+fn spare_later_work(batch: &Batch, session: u64, delegated_op: &DelegatedOp) -> ApplyResult<()> {
+    let by_name = |at: &NodeRef| match records::dentry(batch, at.inode, &at.path)? {
+        Some(entry) => revocation::spare_later_work(batch, session, at.inode, entry.inode),
+        None => Ok(()),
+    };
+    let by_number = |at: &NodeRef| {
+        let inode = batch.inode(at.inode)?;
+        let directory = if inode.kind() == FileKind::Directory { at.inode } else { inode.parent };
+        revocation::spare_later_work(batch, session, directory, at.inode)
+    };
+
+    match op_of(delegated_op) {
+        Some(Op::Unlink(Unlink { at: Some(at), .. }) | Op::Rename(Rename { to: Some(at), .. })) => {
+            by_name(at)
+        }
+        Some(Op::SetAttr(SetAttr { at: Some(at), mode, uid, gid, .. }))
+            if mode.or(*uid).or(*gid).is_some() =>
+        {
+            by_number(at)
+        }
+        Some(
+            Op::SetXattr(SetXattr { at: Some(at), .. }) | Op::RemoveXattr(RemoveXattr { at: Some(at), .. }),
+        ) => by_number(at),
+        _ => Ok(()),
+    }
+}
+
+/// Bars the directories in which later operations may rest on one that was refused.
+fn bar_directories(batch: &mut Batch, session: u64, refused: &DelegatedOp) -> Result<(), StoreError> {
+    // The removal of the old name may follow a link.
+    let linked = match op_of(refused) {
+        Some(Op::Link(Link { from: Some(from), .. })) => records::inode(batch, from.inode)?,
+        _ => None,
+    };
+    let mut directories = named_inodes(refused).into_iter().flatten().chain(linked.map(|file| file.parent));
+    directories.try_for_each(|directory| revocation::bar(batch, session, directory))
+}
+
+/// Applies the commits of a silent session, as the datanodes have them on record, unless they were applied before. Returns
+/// the files that they have changed.
+pub(crate) fn recover(
+    batch: &mut Batch,
+    session: u64,
+    commits: &[CommitRecord],
+) -> ApplyResult<Vec<RecoveredFile>> {
+    let Some(record) = records::session(batch, session)?.filter(|_| !commits.is_empty()) else {
+        return Ok(Vec::new());
     };
     // The groups do not matter for a user's own files.
     let cred = Cred { uid: record.delegated_uid, ..Cred::root() };
+    let applied = record.applied_ops.max(record.recovered_ops);
     let mut ops = BTreeMap::new();
-    for commit in request.commits.iter().filter(|commit| commit.number > record.applied_ops) {
+    for commit in commits.iter().filter(|commit| commit.number > applied) {
         // A datanode's disk is not trusted to have what the client has written.
         if let Ok(op) = DelegatedOp::decode(&commit.operation[..])
             && is_in_delegated_directory(batch, &cred, session, &op)?
@@ -83,8 +175,33 @@ pub(crate) fn recover(batch: &mut Batch, request: &ExpireSession) -> ApplyResult
             ops.insert(commit.number, op);
         }
     }
+
+    // The session may go on, and its open chunks be read again.
+    if let Some(&recovered_ops) = ops.keys().next_back().filter(|_| batch.meta.feature_level >= LEVEL_0_5) {
+        batch.set_record(Table::Session, &key::one(session), &Session { recovered_ops, ..record });
+    }
+
     let ops = ApplyDelegatedOps { ops: ops.into_values().collect(), last: 0 };
-    series(batch, &cred, session, &ops).map(drop)
+    series(batch, &cred, session, &ops)?;
+
+    let mut recovered = Vec::new();
+    for inode in ops.ops.iter().flat_map(written_files).collect::<BTreeSet<u64>>() {
+        recovered.extend(records::inode(batch, inode)?.map(|file| RecoveredFile { inode, size: file.size }));
+    }
+    Ok(recovered)
+}
+
+/// Returns the files that an operation commits or truncates.
+fn written_files(delegated_op: &DelegatedOp) -> Vec<u64> {
+    let number = |file: &FileCommit| match file.target {
+        Some(file_commit::Target::Inode(inode)) => Some(inode),
+        _ => None,
+    };
+    match op_of(delegated_op) {
+        Some(Op::Commit(request)) => request.files.iter().filter_map(number).collect(),
+        Some(Op::SetAttr(SetAttr { at: Some(at), size: Some(_), .. })) => vec![at.inode],
+        _ => Vec::new(),
+    }
 }
 
 /// Whether the operation only commits files in directories that the session has to itself. A user can move others' files there,
@@ -95,10 +212,7 @@ fn is_in_delegated_directory(
     session: u64,
     delegated_op: &DelegatedOp,
 ) -> ApplyResult<bool> {
-    let Some(Op::Commit(request)) = delegated_op.mutation.as_ref().and_then(|mutation| mutation.op.as_ref())
-    else {
-        return Ok(false);
-    };
+    let Some(Op::Commit(request)) = op_of(delegated_op) else { return Ok(false) };
     for file in &request.files {
         let Some(file_commit::Target::Inode(id)) = file.target else { return Ok(false) };
         let Some(inode) = records::inode(batch, id)? else { return Ok(false) };
@@ -116,9 +230,18 @@ fn perform(
     session: u64,
     delegated_op: &DelegatedOp,
 ) -> ApplyResult<outcome::Result> {
-    let op = delegated_op.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
+    let op = op_of(delegated_op);
     let op = op.ok_or_else(|| ErrorCode::Malformed.because("a delegated operation without an operation"))?;
     confinement::admit_mutation(batch, cred, op)?;
+
+    let is_level_13 = batch.meta.feature_level >= LEVEL_0_5;
+    if delegated_op.needs_delegation && is_level_13 {
+        for file in written_files(delegated_op) {
+            let parent = batch.inode(file)?.parent;
+            check_delegated(batch, session, &Some(NodeRef { inode: parent, ..NodeRef::default() }))?;
+        }
+    }
+
     match op {
         Op::Create(CreateFile { at, .. })
         | Op::Mkdir(Mkdir { at, parents: false, .. })
@@ -140,6 +263,8 @@ fn perform(
         Op::SetXattr(SetXattr { name, .. }) | Op::RemoveXattr(RemoveXattr { name, .. })
             if &name[..] != DEFAULT || batch.meta.feature_level >= LEVEL_0_2 => {}
         Op::Commit(request) if request.files.iter().all(is_plain) => {}
+        // After a revocation, the client no longer knows where its files end.
+        Op::Commit(request) if is_level_13 && written_files(delegated_op).len() == request.files.len() => {}
         Op::ReturnDelegations(request) => return return_delegations(batch, session, request),
         Op::ChangePortion(request) => return portion::change(batch, cred, session, request),
         _ => return Err(ErrorCode::Invalid.because("this is never done as a delegated operation").into()),
@@ -159,7 +284,8 @@ fn is_plain(file: &FileCommit) -> bool {
 fn check_delegated(batch: &mut Batch, session: u64, at: &Option<NodeRef>) -> ApplyResult<()> {
     let at = node_ref(at)?;
     let parent = batch.inode(at.inode)?;
-    if parent.kind() != FileKind::Directory || parent.delegated_to != session || at.path.contains(&b'/') {
+    let is_delegated = parent.delegated_to == session && !revocation::is_barred(&parent, session);
+    if parent.kind() != FileKind::Directory || !is_delegated || at.path.contains(&b'/') {
         return Err(ErrorCode::NotPermitted.because(format!("inode {} is not delegated", at.inode)).into());
     }
     Ok(delegation::note_quota(batch, at.inode, parent.delegated_quota)?)
@@ -174,9 +300,9 @@ fn return_delegations(
         return Err(ErrorCode::TooLarge.because(format!("{} directories", request.directories.len())).into());
     }
     for &id in &request.directories {
-        if let Some(mut inode) = records::inode(batch, id)?
-            && inode.delegated_to == session
-        {
+        let Some(mut inode) = records::inode(batch, id)? else { continue };
+        let was_revoked = inode.revoked.take_if(|revoked| revoked.session == session).is_some();
+        if inode.delegated_to == session || (was_revoked && inode.delegated_to == 0) {
             (inode.delegated_to, inode.delegated_quota) = (0, 0);
             batch.set_inode(id, &inode);
         }

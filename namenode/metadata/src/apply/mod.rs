@@ -20,7 +20,7 @@ use crate::data::{backlog, chunk, chunk_index, classes, compact, datanode, polic
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::open;
 use crate::sessions::session::{self, DedupResult};
-use crate::sessions::{delegation, repeated_call};
+use crate::sessions::{delegation, repeated_call, revocation};
 use crate::snapshot::{self, copy_on_write};
 use crate::store::{StoreError, Table, Txn};
 use crate::txn::batch::Batch;
@@ -117,9 +117,13 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
     match op {
         Op::OpenSession(request) => session::begin(batch, request),
         Op::ExpireSession(request) if session == 0 => {
-            delegated_ops::recover(batch, request)?;
+            delegated_ops::recover(batch, request.session, &request.commits)?;
             session::pass_to_successor(batch, request.session, request.successor)?;
             session::end(batch, request.session)
+        }
+        Op::RevokeState(request) if session == 0 => {
+            let recovered = delegated_ops::recover(batch, request.session, &request.commits)?;
+            revocation::revoke(batch, request, recovered)
         }
         Op::RegisterDatanode(request) if session == 0 => datanode::register(batch, request),
         Op::SetDatanodeState(request) if session == 0 => datanode::set_state(batch, request),

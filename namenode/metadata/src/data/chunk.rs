@@ -135,6 +135,16 @@ pub(crate) fn seal_tail(batch: &mut Batch, request: &SealChunk) -> ApplyResult<o
     seal(batch, chunk.session, &SealChunk { length: request.length.max(chunk.length), ..*request })
 }
 
+/// Seals a chunk of a silent session for the leader, which has ended its chain, unless the session has been faster.
+pub(crate) fn seal_for(batch: &mut Batch, session: u64, request: &SealChunk) -> ApplyResult<()> {
+    let is_open = |chunk: &Chunk| chunk.state() == ChunkState::Open && chunk.session == session;
+    let Some(chunk) = records::chunk(batch, request.chunk)?.filter(is_open) else { return Ok(()) };
+
+    // A commit record can reach further than the shortest replica.
+    let length = request.length.min(batch.meta.chunk_size).max(chunk.length);
+    seal(batch, session, &SealChunk { length, ..*request }).map(drop)
+}
+
 /// Seals every open chunk of a session that ends, at the committed length.
 pub(crate) fn seal_all_of(batch: &mut Batch, session: u64) -> ApplyResult<()> {
     for id in records::seconds(batch, Table::SessionChunk, session)? {

@@ -5,7 +5,7 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, ClearRange, CloneRange, Cred, Extent, RangeDone, clone_range, outcome};
-use cairn_proto::limits::MAX_FILE_SIZE;
+use cairn_proto::limits::{LEVEL_0_5, MAX_FILE_SIZE};
 use cairn_proto::snapshot::parts;
 use cairn_proto::store::Inode;
 
@@ -57,7 +57,11 @@ pub(crate) fn clone(
         0 => content_of(batch, cred, request.source, READ)?,
         _ => lookup::content_of(batch, cred, request.source)?,
     };
-    if request.refuses_rewrite && seq == 0 && !overwrite_mark::sessions(batch, &source)?.is_empty() {
+    // Nobody waits for a silent writer.
+    let is_awaited =
+        |session: &u64| batch.meta.feature_level < LEVEL_0_5 || !batch.lapsed_sessions.contains(session);
+    if request.refuses_rewrite && seq == 0 && overwrite_mark::sessions(batch, &source)?.iter().any(is_awaited)
+    {
         return Err(ErrorCode::Busy.because(format!("inode {from} is being rewritten")).into());
     }
     let wanted = request.length.min(source.size.saturating_sub(request.source_offset));

@@ -74,6 +74,12 @@ pub(crate) fn close(batch: &mut Batch, session: u64, ids: &[u64]) -> ApplyResult
     Ok(NOTHING)
 }
 
+/// Closes a file without names for a silent session, however often that has opened it.
+pub(crate) fn close_removed(batch: &mut Batch, session: u64, id: u64) -> ApplyResult<()> {
+    let is_removed = records::inode(batch, id)?.is_some_and(|inode| inode.nlink == 0);
+    if is_removed && opens(batch, id, session)? > 0 { release(batch, session, id) } else { Ok(()) }
+}
+
 /// Deletes a file that has lost its last name, or keeps it if a session may have it open.
 pub(crate) fn drop_last_link(batch: &mut Batch, file: InodeRef) -> ApplyResult<()> {
     if is_open(batch, file.id)? {

@@ -79,6 +79,8 @@ pub(crate) fn delegate(
     delegation::note_user(batch, cred, session, quota)?;
     for (id, mut inode) in directories {
         (inode.delegated_to, inode.delegated_quota) = (session, quota);
+        // Whoever had it revoked knows an older content than this session does.
+        inode.revoked = None;
         batch.set_inode(id, &inode);
     }
     batch.changed_inodes.extend(files);

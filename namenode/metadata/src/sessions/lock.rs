@@ -159,6 +159,37 @@ pub(crate) fn conflict(view: &dyn View, request: &GetLock) -> ApplyResult<LockCo
     Ok(first_conflict(&on_file(view, request.inode)?, holder, &range).unwrap_or_default())
 }
 
+/// Whether another session has a lock on a file.
+pub(crate) fn is_locked_by_other(view: &dyn View, session: u64, inode: u64) -> Result<bool, StoreError> {
+    Ok(on_file(view, inode)?.iter().any(|(holder, _)| holder.session != session))
+}
+
+/// Releases the ranges of a session that conflict with the request of another, and returns them.
+pub(crate) fn take_conflicting(
+    batch: &mut Batch,
+    session: u64,
+    wanted: &GetLock,
+) -> ApplyResult<Vec<GetLock>> {
+    let (inode, kind) = (wanted.inode, wanted.kind());
+    let Some(wanted) = wanted.range else { return Ok(Vec::new()) };
+    let conflicts = |held: &LockRange| match kind {
+        LockKind::Flock => lock::conflict(held, &LockRange { start: 0, end: lock::END_OF_FILE, ..wanted }),
+        _ => lock::conflict(held, &wanted),
+    };
+
+    let mut taken = Vec::new();
+    for (holder, held) in on_file(batch, inode)? {
+        if holder.session == session && holder.kind == kind {
+            let (lost, left): (Vec<LockRange>, Vec<LockRange>) = held.iter().copied().partition(conflicts);
+            keep(batch, inode, holder, held.len(), &left)?;
+
+            let lock = GetLock { inode, kind: kind.into(), session, owner: holder.owner, range: None };
+            taken.extend(lost.into_iter().map(|range| GetLock { range: Some(range), ..lock }));
+        }
+    }
+    Ok(taken)
+}
+
 /// Releases all locks of a session.
 pub(crate) fn release_all_of(batch: &mut Batch, session: u64) -> ApplyResult<()> {
     for inode in records::seconds(batch, Table::SessionLock, session)? {

@@ -7,4 +7,5 @@ pub(crate) mod delegation;
 pub(crate) mod lock;
 pub(crate) mod name_hashes;
 pub(crate) mod repeated_call;
+pub(crate) mod revocation;
 pub(crate) mod session;

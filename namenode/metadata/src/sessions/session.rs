@@ -15,7 +15,7 @@ use crate::confinement::Confinement;
 use crate::data::chunk;
 use crate::error::{ApplyResult, NOTHING, refusal};
 use crate::namespace::open;
-use crate::sessions::{lock, repeated_call};
+use crate::sessions::{lock, repeated_call, revocation};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records, require_level};
@@ -55,6 +55,10 @@ pub(crate) fn pass_to_successor(batch: &mut Batch, from: u64, to: u64) -> ApplyR
     let (Some(old), Some(mut new)) = (records::session(batch, from)?, records::session(batch, to)?) else {
         return Ok(());
     };
+    if revocation::is_unacknowledged(&old) {
+        // The successor would take locks for held that are lost.
+        return Ok(());
+    }
     lock::pass_all(batch, from, to)?;
     open::pass_rights(batch, from, to)?;
     new.inherited.extend(old.inherited.into_iter().chain([from]));
@@ -114,7 +118,7 @@ pub(crate) enum DedupResult {
     Settled(Outcome),
 }
 
-pub(crate) fn seen(batch: &Batch, command: &Command) -> Result<DedupResult, StoreError> {
+pub(crate) fn seen(batch: &mut Batch, command: &Command) -> Result<DedupResult, StoreError> {
     let refuse = |error: Error| Ok(DedupResult::Settled(refusal(error)));
     let Some(session) = records::session(batch, command.session)? else {
         return refuse(ErrorCode::SessionExpired.because(format!("session {}", command.session)));
@@ -130,10 +134,11 @@ pub(crate) fn seen(batch: &Batch, command: &Command) -> Result<DedupResult, Stor
     {
         return refuse(error);
     }
-    match batch.get(Table::Outcome, &key::two(command.session, command.seq))? {
-        Some(bytes) => Ok(DedupResult::Settled(records::decode(Table::Outcome, &bytes)?)),
-        None => Ok(DedupResult::New(confinement)),
+    if let Some(bytes) = batch.get(Table::Outcome, &key::two(command.session, command.seq))? {
+        return Ok(DedupResult::Settled(records::decode(Table::Outcome, &bytes)?));
     }
+    // After the recorded outcomes, so that a refusal proves that the command has never run.
+    Ok(revocation::admit(batch, command, session).map_or(DedupResult::New(confinement), DedupResult::Settled))
 }
 
 /// Records the outcome of a command that ran, and deletes those that the client has acknowledged.

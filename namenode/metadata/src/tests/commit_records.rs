@@ -31,7 +31,12 @@ fn commit(file: u64, chunk: u64, offset: u64) -> Op {
 }
 
 fn record(number: u64, op: Op) -> CommitRecord {
-    let delegated_op = DelegatedOp { time_ns: 9_000, inode: 0, mutation: Some(Mutation { op: Some(op) }) };
+    let delegated_op = DelegatedOp {
+        time_ns: 9_000,
+        inode: 0,
+        mutation: Some(Mutation { op: Some(op) }),
+        ..Default::default()
+    };
     CommitRecord { number, operation: delegated_op.encode_to_vec().into(), ..CommitRecord::default() }
 }
 

@@ -60,7 +60,12 @@ fn lock(inode: u64, mode: fs::LockMode) -> Op {
 }
 
 fn delegated(inode: u64, op: Op) -> Op {
-    let ops = vec![fs::DelegatedOp { time_ns: 1, inode, mutation: Some(Mutation { op: Some(op) }) }];
+    let ops = vec![fs::DelegatedOp {
+        time_ns: 1,
+        inode,
+        mutation: Some(Mutation { op: Some(op) }),
+        ..Default::default()
+    }];
     Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last: 0 })
 }
 
@@ -247,8 +252,12 @@ fn a_number_in_a_snapshot_counts_only_if_the_snapshot_has_the_inode() {
     // By a client whose clock is ahead.
     let change =
         Op::SetAttr(fs::SetAttr { at: Some(by_inode(own)), mode: Some(0o600), ..Default::default() });
-    let ops =
-        vec![fs::DelegatedOp { time_ns: i64::MAX, inode: 0, mutation: Some(Mutation { op: Some(change) }) }];
+    let ops = vec![fs::DelegatedOp {
+        time_ns: i64::MAX,
+        inode: 0,
+        mutation: Some(Mutation { op: Some(change) }),
+        ..Default::default()
+    }];
     teams.admin(Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last: 0 }));
     let outcome::Result::Snapshot(above) = teams.admin(snapshot("/teams", "s")) else { panic!() };
     let Ok(outcome::Result::Snapshot(inside)) = teams.cluster.run(snapshot(SUBDIR, "s")) else { panic!() };

@@ -14,6 +14,7 @@ use super::*;
 use crate::sessions::delegation::UNIFORM_DELEGATIONS;
 
 mod files;
+mod revocation;
 mod shared;
 
 /// A cluster with a directory `d` that is delegated to its session, and reserved inode numbers.
@@ -49,7 +50,12 @@ impl DelegatedDir {
         self.time_ns += 1;
         let inode = if makes { self.next } else { 0 };
         self.next += u64::from(makes);
-        DelegatedOp { time_ns: self.time_ns, inode, mutation: Some(Mutation { op: Some(op) }) }
+        DelegatedOp {
+            time_ns: self.time_ns,
+            inode,
+            mutation: Some(Mutation { op: Some(op) }),
+            ..Default::default()
+        }
     }
 
     fn send(&mut self, delegated_ops: Vec<DelegatedOp>) -> DelegatedOpsOutcome {

@@ -228,6 +228,7 @@ fn commits(content: &Content, extents: &[fs::Extent], continues_rewrite: bool) -
             time_ns: content.last.time_ns,
             truncates: content.truncates && index == 0,
             settles,
+            guard: None,
         }
     };
     extents
@@ -284,7 +285,7 @@ impl Replayer<'_> {
                 self.in_overwrite.contains(inode),
             ) {
                 if content.truncates || content.last.is_delegated {
-                    let Ops { ops, part } = commit.into_ops();
+                    let Ops { ops, part, .. } = commit.into_ops();
                     steps.push((content.stamp, ops, part));
                 } else {
                     let parts = Vec::from_iter(commit.settles.map(Part::of_writes));

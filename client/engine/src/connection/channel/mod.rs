@@ -84,6 +84,8 @@ struct ChannelState {
     on_expired: OnceLock<SessionCallback>,
     on_lost: OnceLock<SessionCallback>,
     on_recalled: OnceLock<OnRecalled>,
+    /// The client's own callback, and that of its user.
+    on_revoked: [OnceLock<OnRevoked>; 2],
 }
 
 /// A callback that gets the number of a session.
@@ -91,6 +93,9 @@ pub(crate) type SessionCallback = Box<dyn Fn(u64) + Send + Sync>;
 
 /// Callback for directories whose delegation is recalled.
 pub(crate) type OnRecalled = Box<dyn Fn(Vec<u64>) + Send + Sync>;
+
+/// Callback for what the leader has revoked from the session.
+pub(crate) type OnRevoked = Box<dyn Fn(&fs::Revocations) + Send + Sync>;
 
 /// A call, and the channel for its answer.
 struct Pending {
@@ -200,6 +205,7 @@ impl Channel {
             on_expired: OnceLock::new(),
             on_lost: OnceLock::new(),
             on_recalled: OnceLock::new(),
+            on_revoked: Default::default(),
         });
         let (queue, calls) = mpsc::channel(MAX_QUEUED_CALLS);
         cairn_host::spawn(stream_task::StreamTask::new(Arc::clone(&shared), calls).run());
@@ -340,8 +346,10 @@ impl Channel {
         cred: &fs::Cred,
         op: fs::mutation::Op,
     ) -> Result<fs::outcome::Result> {
-        let timeout = self.shared.config.operation_timeout;
-        self.write(cred, Some(session.next_seq()), op, timeout).await.map(|(outcome, _)| outcome)
+        // A commit of buffered writes that had timed out would be made again, and might be applied twice.
+        let is_lasting = request::guard_of(&op).is_some();
+        let timeout = if is_lasting { NO_TIMEOUT } else { self.shared.config.operation_timeout };
+        self.write_in(session, cred, op, timeout).await
     }
 
     /// As [`Channel::mutate_in`], without a timeout while the session lives: if the session is alive after an
@@ -352,13 +360,52 @@ impl Channel {
         cred: &fs::Cred,
         op: fs::mutation::Op,
     ) -> Result<fs::outcome::Result> {
-        self.write(cred, Some(session.next_seq()), op, NO_TIMEOUT).await.map(|(outcome, _)| outcome)
+        self.write_in(session, cred, op, NO_TIMEOUT).await
+    }
+
+    /// As [`Channel::mutate_lasting`], for a caller that checks its mutation against revocations itself, after it has taken
+    /// the number. `None`: it was not executed, and has to be checked again.
+    pub(crate) async fn mutate_checked(
+        &self,
+        seq: MutationSeq,
+        op: fs::mutation::Op,
+    ) -> Result<Option<fs::outcome::Result>> {
+        let (outcome, _) = self.write(&fs::Cred::root(), Some(seq), op, NO_TIMEOUT).await?;
+        Ok(Some(outcome).filter(|outcome| !is_refused(outcome)))
+    }
+
+    /// Sends a mutation, and again, with all its checks, if a revocation has kept it from being executed.
+    async fn write_in(
+        &self,
+        session: &Arc<Session>,
+        cred: &fs::Cred,
+        mut op: fs::mutation::Op,
+        timeout: Duration,
+    ) -> Result<fs::outcome::Result> {
+        let guard = request::guard_of(&op);
+        loop {
+            // Before the checks: a revocation that they miss then keeps the mutation from being executed.
+            let seq = session.next_seq();
+            if let (Some(guard), fs::mutation::Op::Commit(commit)) = (&guard, &mut op) {
+                guard.apply(commit)?;
+            }
+
+            let (outcome, _) = self.write(cred, Some(seq), op.clone(), timeout).await?;
+            if !is_refused(&outcome) {
+                return Ok(outcome);
+            }
+        }
     }
 
     /// Sets the callback for directories of the session whose delegation is recalled.
     pub(crate) fn on_recalled(&self, callback: OnRecalled) {
         // The first callback stays.
         let _ = self.shared.on_recalled.set(callback);
+    }
+
+    /// Returns the error of a call that the leader has not answered within the timeout of an operation.
+    pub(crate) fn timeout_error(&self) -> Error {
+        self.shared.namenodes.timeout_error(&self.shared.config.machine, self.shared.config.operation_timeout)
     }
 
     /// Returns the time for which calls have waited without any answer of the leader.
@@ -426,6 +473,11 @@ impl ChannelState {
     fn live_session(&self) -> Option<Arc<Session>> {
         self.session().as_ref().filter(|session| !session.expired()).cloned()
     }
+}
+
+/// Whether a mutation was not executed because of revocations, which are handled by now.
+fn is_refused(outcome: &fs::outcome::Result) -> bool {
+    matches!(outcome, fs::outcome::Result::Revocations(_))
 }
 
 fn expired(session: u64) -> Error {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_proto::{ErrorCode, Result, fs};
 use tokio::time::Instant;
 
-use super::{Channel, Kind, SessionCallback, expired};
+use super::{Channel, Kind, OnRevoked, SessionCallback, expired};
 use crate::connection::session::Session;
 use crate::types::messages::extract;
 
@@ -111,6 +111,16 @@ impl Channel {
         let _ = self.shared.on_expired.set(callback);
     }
 
+    /// Sets the client's own callback for revocations. No later mutation is executed before the callbacks have returned.
+    pub(crate) fn on_revoked(&self, callback: OnRevoked) {
+        let _ = self.shared.on_revoked[0].set(callback);
+    }
+
+    /// As [`Channel::on_revoked`], for the callback of the client's user. Without one, a revocation ends the session.
+    pub(crate) fn report_revoked(&self, callback: OnRevoked) {
+        let _ = self.shared.on_revoked[1].set(callback);
+    }
+
     /// Closes the session, if there is one: its chunks are sealed and its open files closed at once.
     pub(crate) async fn close(&self, timeout: Duration) -> Result<()> {
         let Some(session) = self.live_session() else {
@@ -123,7 +133,7 @@ impl Channel {
             return Ok(());
         };
         let op = fs::mutation::Op::CloseSession(fs::CloseSession {});
-        let closed = self.write(&fs::Cred::root(), Some(session.next_seq()), op, timeout).await;
+        let closed = self.write_in(&session, &fs::Cred::root(), op, timeout).await;
         session.expire();
         *self.shared.session() = None;
         match closed {

@@ -25,8 +25,8 @@ use tonic::Streaming;
 
 use super::namenodes::RpcClient;
 use super::transport_error;
-use super::{ChannelState, Kind, Pending, Replied, expired};
-use crate::connection::session::Session;
+use super::{ChannelState, Kind, Pending, Replied, expired, is_refused};
+use crate::connection::session::{MutationSeq, Session};
 use crate::types::backoff::Backoff;
 use crate::types::metrics::Counters;
 use session_lease::ExpiryCheck;
@@ -472,7 +472,14 @@ impl InFlightCall {
                     (number.seq(), number.session().acked(), number.call().unwrap_or(0))
                 });
                 let mutation = Some(mutation.clone());
-                control::call::Kind::Mutation(control::MutationCall { seq, acked, mutation, call })
+                let revocations = mutation_seq.as_ref().map(MutationSeq::revocations);
+                control::call::Kind::Mutation(control::MutationCall {
+                    seq,
+                    acked,
+                    mutation,
+                    call,
+                    revocations,
+                })
             }
         };
         let (cred, trace_id) = (Some(self.pending.cred.clone()), self.pending.request.0);
@@ -481,7 +488,7 @@ impl InFlightCall {
 
     fn finish(self, result: Result<Replied>) {
         self.pending.log_end(match &result {
-            Ok(Replied::Outcome(outcome, _)) => Some(outcome),
+            Ok(Replied::Outcome(outcome, _)) if !is_refused(outcome) => Some(outcome),
             _ => None,
         });
         let Pending { kind, reply, .. } = self.pending;

@@ -43,7 +43,8 @@ impl UnplacedCommit {
         }
         let op = fs::mutation::Op::Commit(fs::CommitExtents { files: vec![file] });
         let mutation = Some(fs::Mutation { op: Some(op) });
-        let operation = fs::DelegatedOp { time_ns: self.time_ns, inode: 0, mutation }.encode_to_vec();
+        let operation =
+            fs::DelegatedOp { time_ns: self.time_ns, mutation, ..Default::default() }.encode_to_vec();
         if operation.len() > MAX_COMMIT_RECORD {
             return None;
         }

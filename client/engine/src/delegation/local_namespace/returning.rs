@@ -33,6 +33,11 @@ impl LocalNamespace {
         found
     }
 
+    /// Notes that other clients may have changed any of the inodes.
+    pub(crate) fn contest(&self) {
+        self.nodes.values().for_each(|node| node.entry.lock().contest());
+    }
+
     /// Lists these directories with those above them, as far as they are known.
     pub(crate) fn with_parents(&self, directories: &[u64]) -> BTreeSet<u64> {
         let mut found = BTreeSet::new();

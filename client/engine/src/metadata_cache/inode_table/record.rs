@@ -93,6 +93,8 @@ pub(crate) struct Record {
     pub(crate) counts_overwrites: bool,
     /// The whole content of a delegated file, if it was committed at once.
     extents: Vec<Extent>,
+    /// The delegation may have been revoked, so a later version may have the changes of another client.
+    is_contested: bool,
 }
 
 impl Record {
@@ -120,7 +122,14 @@ impl Record {
         self.authority = self.authority.after(event);
         if !self.authority.is_local() {
             self.extents = Vec::new();
+            self.is_contested = false;
         }
+    }
+
+    /// Notes that the delegation may have been revoked, if there is one.
+    pub(crate) fn contest(&mut self) {
+        self.extents = Vec::new();
+        self.is_contested = self.authority.is_local();
     }
 
     /// Merges attributes from the namenodes. They arrive in any order, and a size that went back would have the next append
@@ -169,6 +178,7 @@ impl Record {
         if self.authority.is_local() {
             match source {
                 Source::Answer => return,
+                _ if self.is_contested => (self.foreign_version, self.before_foreign) = (new.version, None),
                 Source::Commit(extents) if is_whole(extents, new.size) => self.extents = extents.to_vec(),
                 _ if is_later => self.extents = Vec::new(),
                 _ => {}

@@ -41,6 +41,8 @@ enum Origin {
 #[derive(Default)]
 pub(super) struct Appends {
     has_local: bool,
+    /// The file has uncommitted writes at offsets that the program has chosen, or a truncation.
+    pub(super) has_other_changes: bool,
     /// Number of [`SentAppend`]s.
     sent: usize,
 }
@@ -49,6 +51,11 @@ impl Appends {
     /// Returns whether this client has chosen offsets, which rest on all earlier bytes.
     pub(super) fn has_local(&self) -> bool {
         self.has_local
+    }
+
+    /// Returns whether all uncommitted writes are appends.
+    pub(super) fn are_all_writes(&self) -> bool {
+        self.has_local && !self.has_other_changes
     }
 }
 

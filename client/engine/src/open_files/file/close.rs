@@ -93,6 +93,7 @@ impl File {
                 state.end_hold(&self.descriptor);
                 state.note_written(self);
                 state.log_change(0, true, Logged::of_request());
+                state.appends.has_other_changes = true;
                 let buffered = state.overlay.truncate();
                 inode.recount(&mut state);
                 drop(state);
@@ -231,7 +232,13 @@ impl State {
         let continues_rewrite = self.overwrite_mark.is_marked();
         let file = fs::FileCommit { mtime_ns, continues_rewrite, ..self.commit_of(inode, closed.extents) };
         let settles = Settled::by(&file, closed.stamp);
-        let queued = QueuedCommit { file, time_ns, truncates: closed.truncates, settles };
+        let queued = QueuedCommit {
+            file,
+            time_ns,
+            truncates: closed.truncates,
+            settles,
+            guard: Some(self.commit_guard()),
+        };
         Some(StartedCommit { number: closed.number, queued, cred: self.last_write.cred.clone() })
     }
 }

@@ -16,7 +16,7 @@ use crate::open_files::client::Client;
 use crate::types::messages::committed_file;
 use crate::write_back::Request;
 use crate::write_back::records::{Part, Settled};
-use crate::write_back::request::storing;
+use crate::write_back::request::{guarded, storing};
 
 impl File {
     /// Commits all own writes, so that other clients see them. Each descriptor reports an earlier error once.
@@ -102,6 +102,7 @@ impl Inode {
             }
             self.push_and_wait().await?;
             let _in_order = self.committing.lock().await;
+            self.wait_while_in_doubt().await?;
             if self.state().overlay.has_closed() {
                 // Later bytes must not be committed before them, and they may be withdrawn.
                 self.wait_for_places().await?;
@@ -129,13 +130,54 @@ impl Inode {
     }
 
     /// Sends a commit once its bytes are on disk, and ends it. `completes`: a request that a successor must not repeat after it.
-    pub(super) async fn run_commit(&self, commit: StartedCommit, completes: Option<u64>) -> Result<()> {
-        let committed = async {
-            self.client.persist(&commit.queued.file.extents).await?;
-            self.client.send_commit(&commit.cred, commit.queued.clone(), completes).await
+    pub(super) async fn run_commit(
+        self: &Arc<Inode>,
+        commit: StartedCommit,
+        completes: Option<u64>,
+    ) -> Result<()> {
+        if let Err(error) = self.client.persist(&commit.queued.file.extents).await {
+            return self.end_commit(commit, Err(error));
+        }
+
+        let inode = Arc::clone(self);
+        let mut committing = Box::pin(async move {
+            let sent = inode.client.send_commit(&commit.cred, commit.queued.clone(), completes).await;
+            inode.end_commit(commit, sent.map(|(attr, _)| attr))
+        });
+        let patience = self.client.channel.patience();
+        if let Some(ended) = patience.wait(patience.deadline(), &mut committing).await {
+            return ended;
+        }
+
+        // It may have been applied, and a second one would undo what other clients have written since.
+        self.state().is_in_doubt = true;
+        let inode = Arc::clone(self);
+        cairn_host::spawn(async move {
+            // The next flush reports a final error; after any other, the next commit tries again.
+            let _ = committing.await;
+            inode.state().is_in_doubt = false;
+            inode.append_done.notify_waiters();
+        });
+        Err(self.client.channel.timeout_error())
+    }
+
+    /// Waits for the outcome of a commit that has timed out. No other may overtake it.
+    async fn wait_while_in_doubt(&self) -> Result<()> {
+        let channel = &self.client.channel;
+        let resolved = async {
+            loop {
+                let ended = self.append_done.notified();
+                if !self.state().is_in_doubt {
+                    return;
+                }
+                ended.await;
+            }
         };
-        let outcome = committed.await.map(|(attr, _)| attr);
-        self.end_commit(commit, outcome)
+        channel
+            .patience()
+            .wait(channel.patience().deadline(), resolved)
+            .await
+            .ok_or_else(|| channel.timeout_error())
     }
 
     /// Starts a commit of the bytes that have a place in a chunk; `None`: there are none.
@@ -157,7 +199,8 @@ impl Inode {
         overwrite_mark.flag(&mut file, || overlay.needs_commit());
         state.places.is_half_rewritten |= truncates;
         let settles = Settled::by(&file, state.overlay.stamp);
-        let queued = QueuedCommit { file, time_ns: state.last_write.time_ns, truncates, settles };
+        let guard = Some(state.commit_guard());
+        let queued = QueuedCommit { file, time_ns: state.last_write.time_ns, truncates, settles, guard };
         Some(StartedCommit { number, queued, cred: state.last_write.cred.clone() })
     }
 
@@ -304,9 +347,13 @@ impl State {
         }
     }
 
-    /// Restarts or ends the age of uncommitted writes after a commit.
+    /// Restarts or ends the age of uncommitted writes after a commit. With the last of them goes what is known about them.
     pub(super) fn update_dirty_since(&mut self) {
         self.last_write.note_commit(self.overlay.is_empty());
+        if self.overlay.is_empty() {
+            self.fate = None;
+            self.appends.has_other_changes = false;
+        }
     }
 }
 
@@ -319,7 +366,7 @@ impl Client {
         file: fs::FileCommit,
         written_ns: i64,
     ) -> Result<(fs::Attr, u64)> {
-        let commit = QueuedCommit { file, time_ns: written_ns, truncates: false, settles: None };
+        let commit = QueuedCommit { file, time_ns: written_ns, truncates: false, settles: None, guard: None };
         self.send_commit(cred, commit, None).await
     }
 
@@ -344,7 +391,7 @@ impl Client {
                 let op = fs::mutation::Op::Commit(fs::CommitExtents { files: vec![commit.file] });
                 let request = completes.unwrap_or(0);
                 let part = commit.settles.map(|writes| Part { request, ..Part::of_writes(writes) });
-                storing(Vec::from_iter(part), self.namespace.mutate(cred, op)).await?
+                storing(Vec::from_iter(part), guarded(commit.guard, self.namespace.mutate(cred, op))).await?
             }
         };
         self.reservations.note_commit(&outcome);

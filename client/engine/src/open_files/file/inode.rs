@@ -27,6 +27,7 @@ use crate::metadata_cache::inode_table::{Entry, Source};
 use crate::open_files::client::Client;
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::ErrSeq;
+use crate::write_back::fate::Fate;
 
 /// The open state of one inode.
 pub(crate) struct Inode {
@@ -74,6 +75,10 @@ pub(super) struct State {
     pub(super) tail: Tail,
     pub(super) overwrite_mark: OverwriteMark,
     pub(super) durability: Durability,
+    /// Of the writes since the overlay was last empty; `None` until it is needed.
+    pub(super) fate: Option<Fate>,
+    /// A commit has timed out, and goes on until its outcome is known.
+    pub(super) is_in_doubt: bool,
 
     // Their losses.
     pub(super) write_back: Arc<WriteBack>,
@@ -241,6 +246,8 @@ impl State {
             tail: Tail::default(),
             overwrite_mark: OverwriteMark::default(),
             durability: Durability::default(),
+            fate: None,
+            is_in_doubt: false,
             write_back,
             losses: ErrSeq::default(),
             descriptors: 0,

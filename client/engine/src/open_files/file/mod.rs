@@ -30,6 +30,7 @@ mod ranges;
 mod read;
 mod read_window;
 mod recorded_sync;
+mod revoked;
 mod room;
 mod stream;
 mod tail;

@@ -17,6 +17,7 @@ use super::durable::extend_end;
 use super::inode::State;
 use crate::data_path::write::UnplacedCommit;
 use crate::delegation::{BufferedFile, CommitPath, ReservedCommit};
+use crate::write_back::fate::Content;
 
 /// Time for which other delegated operations wait until the bytes of a commit have a place.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -26,6 +27,7 @@ impl State {
     /// append.
     fn can_record(&self) -> bool {
         self.entry.is_local()
+            && self.is_uncontested()
             && !self.conditions.may_reject()
             && self.durability.is_synced()
             && !self.overwrite_mark.is_end_due()
@@ -72,10 +74,15 @@ impl Inode {
                 .for_each(|(chunk, end)| extend_end(&mut state.durability.unsynced, chunk, end));
         }
         let (recorded_ns, last_unrecorded) = (commit.time_ns, self.state().durability.last_unrecorded);
-        if let Some(commit) = self.start_commit() {
+        if let Some(mut commit) = self.start_commit() {
             // Bytes that were written meanwhile may be in the commit, and are not in the record.
             if is_recorded && commit.queued.time_ns == recorded_ns {
                 self.state().durability.last_unrecorded = last_unrecorded;
+
+                // The leader has not read a record that was acknowledged after a revocation.
+                if let Some(guard) = commit.queued.guard.as_mut().filter(|guard| guard.fate.is_as_written()) {
+                    guard.content = Content::Recorded;
+                }
             }
             match self.client.persist(&commit.queued.file.extents).await {
                 Ok(()) => self.submit(reserved, commit),

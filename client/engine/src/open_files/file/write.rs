@@ -120,7 +120,7 @@ impl File {
         let mut turn = None;
         loop {
             {
-                let state = inode.state();
+                let mut state = inode.state();
                 let replaces = state.overlay.overlaps(at, at + length);
                 turn = turn.or_else(|| replaces.then(|| inode.flushing.try_write().ok()).flatten());
                 if !replaces || turn.is_some() {
@@ -128,6 +128,7 @@ impl File {
                     self.descriptor
                         .check_write(inode, &state)
                         .inspect_err(|_| inode.client.release(length))?;
+                    state.appends.has_other_changes = true;
                     return Ok(self.buffer_locked(state, at, piece, logged, promise));
                 }
             }

@@ -22,6 +22,8 @@ pub struct Fd {
     node: u64,
     handle: u64,
     flags: i32,
+    /// Who has opened it, and takes its locks.
+    uid: u32,
 }
 
 /// Returns a time to live in nanoseconds, from the offsets of its two fields.
@@ -115,7 +117,7 @@ impl Linux {
         } else if opened.get_u32_ne() & KEEP_CACHE == 0 {
             self.drop_pages(node, ALL).await;
         }
-        Ok(Fd { linux: self.clone(), node, handle, flags })
+        Ok(Fd { linux: self.clone(), node, handle, flags, uid })
     }
 
     pub async fn read_file(self: &Arc<Self>, path: &str) -> Sys<Vec<u8>> {
@@ -221,8 +223,8 @@ impl Fd {
 
     /// Calls `flock` with `F_WRLCK` or `F_UNLCK`. The kernel writes no page back for that.
     pub async fn lock(&self, kind: i32) -> Sys {
-        self.request(Opcode::SetLockWait, &[self.handle, 0, i64::MAX as u64], &[kind as u32, 0, 1, 0], &[])
-            .await
+        let lock = fields(&[self.handle, self.handle, 0, i64::MAX as u64], &[kind as u32, 0, 1, 0]);
+        self.linux.request_as(self.uid, Opcode::SetLockWait, self.node, &[&lock]).await.map(drop)
     }
 
     pub async fn sync(&self) -> Sys {

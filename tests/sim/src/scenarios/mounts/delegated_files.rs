@@ -58,6 +58,7 @@ pub async fn appends_of_an_expired_session_overwrite_nothing(stage: &Stage) -> O
     stage.separate(sleeper.place, &stage.servers());
     let fd = must(&sleeper, async move |_| fd.append(&[FIRST]).await.map(|()| fd)).await?;
     pause(EXPIRY_MS).await;
+    super::end_sessions(stage, &sleeper).await?;
     append_and_close(&other, "log", 100..130).await?;
     let before = read(&other, "log").await?;
     let expected = (0..FIRST).take(before.len().saturating_sub(30)).chain(100..130);

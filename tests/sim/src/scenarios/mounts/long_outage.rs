@@ -7,7 +7,7 @@ use super::calls::Fd;
 use super::kernel::{Linux, Sys, sleep};
 use super::page_cache::PAGE;
 use super::process::Process;
-use super::{EXPIRY_MS, must, put};
+use super::{EXPIRY_MS, end_sessions, must, put};
 use crate::cluster::stage::Stage;
 use crate::plan::SCRIPTED_CHUNK_BYTES;
 use crate::scenarios::actor::{Actor, content};
@@ -64,9 +64,10 @@ pub async fn a_mount_loses_nothing_in_a_long_outage(stage: &Stage) -> Outcome {
     Ok(())
 }
 
-pub async fn a_mount_gets_errors_after_a_conflict_in_a_long_outage(stage: &Stage) -> Outcome {
+pub async fn a_mount_gets_errors_after_the_end_of_its_session(stage: &Stage) -> Outcome {
     let (sleeper, OpenFiles { sent, locked }) = cut_off_mount(stage).await?;
     stage.idle(OUTAGE).await;
+    end_sessions(stage, &sleeper).await?;
 
     let other = Process::mount(stage, "b").await;
     let take_over = async move |linux: Arc<Linux>| {
@@ -91,7 +92,7 @@ pub async fn a_mount_gets_errors_after_a_conflict_in_a_long_outage(stage: &Stage
 
     for path in ["locked", "own/other"] {
         let found = must(&other, async move |linux| linux.read_file(path).await).await?;
-        ensure!(found == b"NEW", "the revoked session has changed {path}");
+        ensure!(found == b"NEW", "the ended session has changed {path}");
     }
     Ok(())
 }

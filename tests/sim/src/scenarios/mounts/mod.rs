@@ -11,6 +11,7 @@ mod owner;
 mod page_cache;
 mod process;
 mod program;
+mod revocations;
 mod shared;
 
 use std::io;
@@ -28,11 +29,15 @@ pub use self::delegated_files::{
 };
 use self::kernel::{Linux, Sys};
 pub use self::long_outage::{
-    a_mount_gets_errors_after_a_conflict_in_a_long_outage, a_mount_loses_nothing_in_a_long_outage,
+    a_mount_gets_errors_after_the_end_of_its_session, a_mount_loses_nothing_in_a_long_outage,
 };
 use self::owner::Owner;
 use self::process::Process;
 use self::program::{Flags, Program};
+pub use self::revocations::{
+    a_commit_that_has_timed_out_is_applied_once, a_cut_off_mount_loses_only_the_names_in_a_changed_directory,
+    a_cut_off_mount_loses_only_what_a_taken_lock_covers, the_first_mount_back_takes_no_lock_from_the_others,
+};
 use super::actor::Actor;
 use super::{Outcome, pause};
 use crate::client::{at, ordinary_user, root};
@@ -164,7 +169,7 @@ async fn put(linux: Arc<Linux>, path: &str, flags: i32, content: &[u8]) -> Sys {
     fd.write(0, content).await.and(fd.close().await)
 }
 
-/// Ends the sessions of a silent mount as an administrator, unless a conflict has done so.
+/// Ends the sessions of a silent mount as an administrator.
 async fn end_sessions(stage: &Stage, mount: &Process) -> Outcome {
     let administrator = Actor::new(stage).await?;
     let mut sessions = administrator.all_sessions().await?;

@@ -16,6 +16,8 @@ impl StreamTask {
     /// Passes answers to their callers. Some of them end the stream.
     pub(super) fn handle_replies(&mut self, batch: ReplyBatch, address: &str) -> Option<StreamEnd> {
         let mut ended = None;
+        // First: each answer renews the lease, on which the locks rely.
+        batch.revocations.iter().for_each(|revocations| self.handle_revocations(revocations));
         self.apply_leases(&batch);
         if !batch.recalled.is_empty()
             && let Some(callback) = self.shared.on_recalled.get()
@@ -77,6 +79,9 @@ impl StreamTask {
                             if error.code == ErrorCode::SessionExpired as u32 =>
                         {
                             self.expire(flight.named.clone());
+                        }
+                        Ok(fs::outcome::Result::Revocations(revocations)) => {
+                            self.handle_revocations(revocations)
                         }
                         // Any other outcome proves that the session exists.
                         Ok(_) => _ = self.expiry_check.take_if(|expiry_check| expiry_check.probe == reply.id),

@@ -17,6 +17,12 @@ pub(super) struct ExpiryCheck {
     pub(super) probe: u64,
 }
 
+/// Returns a mutation that changes nothing.
+fn no_effect(session: &Arc<Session>) -> Kind {
+    let op = fs::mutation::Op::Close(fs::CloseInodes { inodes: Vec::new() });
+    Kind::Write(Some(session.next_seq()), fs::Mutation { op: Some(op) })
+}
+
 impl StreamTask {
     /// Renews the lease, since the leader has answered a batch that named the session; but not while the
     /// leader has reported this session as expired in another part of its answer.
@@ -36,10 +42,36 @@ impl StreamTask {
         if self.expiry_check.as_ref().is_some_and(is_under_way) {
             return;
         }
-        let op = fs::mutation::Op::Close(fs::CloseInodes { inodes: Vec::new() });
-        let kind = Kind::Write(Some(session.next_seq()), fs::Mutation { op: Some(op) });
         self.expiry_check = Some(ExpiryCheck { session: session.id(), probe: self.next_id });
-        self.queue_own_call(kind);
+        self.queue_own_call(no_effect(&session));
+    }
+
+    /// Has the client give up what the leader has revoked, and then tells the leader so.
+    pub(super) fn handle_revocations(&mut self, revocations: &fs::Revocations) {
+        let is_news = |session: &Arc<Session>| {
+            session.id() == revocations.session && session.revocations() < revocations.count
+        };
+        let Some(session) = self.shared.live_session().filter(is_news) else { return };
+        if revocations.is_acknowledged {
+            // By the process whose session this one continues.
+            return session.acknowledge_revocations(revocations.count);
+        }
+
+        let shared = Arc::clone(&self.shared);
+        let [Some(own), Some(user)] = shared.on_revoked.each_ref().map(OnceLock::get) else {
+            return self.expire(Some(session));
+        };
+        tracing::warn!(
+            session = session.id(),
+            locks = revocations.locks.len(),
+            "session resumed: other clients have taken delegations, reserved quota or locks while it was silent"
+        );
+        own(revocations);
+        user(revocations);
+        session.acknowledge_revocations(revocations.count);
+
+        // Until then, a successor would get no locks.
+        self.queue_own_call(no_effect(&session));
     }
 
     /// Expires a session and fails its calls, which may or may not have been applied.
