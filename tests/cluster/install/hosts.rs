@@ -13,7 +13,8 @@ use crate::support::Killed;
 use crate::wait::wait_for;
 
 /// Time after which a test fails if the hosts have not reached an expected state.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// Longer than the life of the certificates, whose end some steps wait for.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Makes a host in the current directory, and lasts as long as it.
 const BOOT: &str = r#"
