@@ -254,6 +254,13 @@ impl Cluster {
         succeed(&mut self.command(args))
     }
 
+    fn sessions_of(&self, mount: Mount) -> Result<Vec<String>> {
+        let clients: Vec<serde_json::Value> = serde_json::from_slice(&self.output(&["sessions", "--json"])?)?;
+        let point = self.mounts[mount.0].point.to_str();
+        let own = clients.iter().filter(|client| client["place"].as_str() == point && client["session"] != 0);
+        Ok(own.map(|client| client["session"].to_string()).collect())
+    }
+
     fn spawn_mount(&self, mount: Mount, options: &str) -> Result<MountProcess> {
         let point = self.directory.join(format!("mounts/{mount}"));
         let log = self.directory.join(format!("mount-{mount}.log"));
@@ -406,11 +413,16 @@ impl Site for Cluster {
     }
 
     fn fence(&mut self, mount: Mount) {
-        let mount = &mut self.mounts[mount.0];
-        mount.finish_interruption();
-        mount.is_harmed = true;
-        mount.signal(libc::SIGSTOP);
+        let process = &mut self.mounts[mount.0];
+        process.finish_interruption();
+        process.is_harmed = true;
+        process.signal(libc::SIGSTOP);
         sleep(Duration::from_secs(self.settings.lease_s + 1));
+
+        // In the early releases, which lack these commands, the session has ended with its lease.
+        for session in self.sessions_of(mount).unwrap_or_default() {
+            let _ = self.output(&["sessions", "end", &session]);
+        }
     }
 
     fn wake(&mut self, mount: Mount) {
