@@ -113,8 +113,7 @@ fn install(hosts: &Hosts) {
     let commands = documented(OPERATING, "Setting up a cluster");
     assert!(commands.len() <= 7 && commands == documented(README, "On five machines"), "{commands:?}");
     let (who, init) = &commands[0];
-    // A certificate expires for good if the cluster stands still for half of its life, as it can on a busy machine.
-    let tokens = tokens(&hosts.follow(who, &format!("{init} --certificate-life 2m")));
+    let tokens = tokens(&hosts.follow(who, &format!("{init} --certificate-life 1m")));
     hosts.wait_for(who, "the first host", |status| has(status, 1, 1));
     for (who, line) in &commands[1..] {
         // These hosts have no systemd; those of tests/hosts/ run the line as it stands.

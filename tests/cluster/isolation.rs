@@ -11,7 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, RwLock};
 use std::time::{Duration, Instant};
 
 use crate::prerequisites::{SKIPPED, missing};
@@ -29,6 +29,13 @@ const PANIC_LINES: usize = 8;
 /// Time after which a test is killed as hung, so that the others can report. A call into a mount has no timeout of its own.
 const HANG_TIMEOUT: Duration = Duration::from_secs(900);
 
+/// The test that has the machine to itself. Beside others, its ten servers can stand still for so long that they lose their
+/// leader, or that its short-lived certificates expire.
+const RUNS_ALONE: &str = "install::a_cluster_is_installed_and_kept_up";
+
+/// Shared by the tests that run, and taken exclusively by that one.
+static MACHINE: RwLock<()> = RwLock::new(());
+
 static HAS_NAMESPACES: LazyLock<bool> =
     LazyLock::new(|| in_namespaces("true").output().is_ok_and(|output| output.status.success()));
 
@@ -38,6 +45,11 @@ pub fn run(path: &str, body: fn()) {
         return body();
     }
     let (_crate, name) = path.split_once("::").expect("a module path");
+
+    // The result holds the guard, also if an earlier failure has poisoned the lock.
+    let is_alone = name.starts_with(RUNS_ALONE);
+    let _turn = (is_alone.then(|| MACHINE.write()), (!is_alone).then(|| MACHINE.read()));
+
     // The name is short because the paths of sockets are limited. Tests act as several users.
     let temporary = tempfile::Builder::new().prefix("ct").tempdir().expect("a temporary directory");
     fs::set_permissions(&temporary, Permissions::from_mode(0o1777)).expect("its mode");

@@ -13,8 +13,7 @@ use crate::support::Killed;
 use crate::wait::wait_for;
 
 /// Time after which a test fails if the hosts have not reached an expected state.
-/// Longer than the life of the certificates, whose end some steps wait for.
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes a host in the current directory, and lasts as long as it.
 const BOOT: &str = r#"
