@@ -6,7 +6,6 @@
 //! aborted request continues, so nothing is left half done.
 
 use std::collections::HashMap;
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::device::request::Header;
+use crate::proc;
 
 /// Time after an interrupt before a request may be aborted.
 pub(crate) const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -129,17 +129,21 @@ impl Waiting {
     }
 
     /// Returns whether the request is to be aborted. `grace`: the time for a caller that may be alive.
-    fn is_due(&self, fate: Fate, contact: Contact, grace: Duration) -> bool {
+    fn is_due(&self, state: ThreadState, contact: Contact, grace: Duration) -> bool {
         let is_late = self.suspected_for().is_some_and(|waited| waited >= grace);
-        match (fate, self.kind) {
-            (Fate::Living, _) => false,
-            (Fate::Killed, _) => true,
+        match (state, self.kind) {
+            (ThreadState::Living, _) => false,
+            (ThreadState::Killed, _) => true,
             // Whoever waits for the program relies on its files being committed.
-            (Fate::Exiting, RequestKind::Close { .. }) => contact.silence >= INTERRUPT_TIMEOUT || is_late,
-            (Fate::Exiting, _) => self.interrupted.is_some(),
-            (Fate::Unknown, _) if self.interrupted.is_some() => is_late,
-            (Fate::Unknown, RequestKind::Close { .. }) => is_late && contact.recovery == Recovery::Hard,
-            (Fate::Unknown, _) => false,
+            (ThreadState::Exiting, RequestKind::Close { .. }) => {
+                contact.silence >= INTERRUPT_TIMEOUT || is_late
+            }
+            (ThreadState::Exiting, _) => self.interrupted.is_some(),
+            (ThreadState::Unknown, _) if self.interrupted.is_some() => is_late,
+            (ThreadState::Unknown, RequestKind::Close { .. }) => {
+                is_late && contact.recovery == Recovery::Hard
+            }
+            (ThreadState::Unknown, _) => false,
         }
     }
 
@@ -214,7 +218,7 @@ impl Interrupts {
 
         // Without the lock, since this reads files.
         suspects.retain(|(unique, waiting)| {
-            waiting.is_due(Fate::of(waiting.pid), contact, self.grace(waiting.kind, contact))
+            waiting.is_due(ThreadState::of(waiting.pid), contact, self.grace(waiting.kind, contact))
                 && self.has_been_told(*unique)
                 && self.abandon(*unique)
         });
@@ -312,9 +316,9 @@ impl Drop for RequestGuard {
     }
 }
 
-/// What is to become of a thread.
+/// Whether a thread is ending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum ThreadState {
     Living,
     /// It has been sent a signal that ends it.
     Killed,
@@ -324,14 +328,13 @@ enum Fate {
     Unknown,
 }
 
-impl Fate {
-    fn of(pid: u32) -> Fate {
+impl ThreadState {
+    fn of(pid: u32) -> ThreadState {
         // `/proc/PID/stat` blocks while the program is in `execve`, which may itself wait for this mount.
-        fs::read_to_string(format!("/proc/{pid}/status"))
-            .map_or(Fate::Unknown, |status| Fate::of_status(&status))
+        proc::read(pid, "status").map_or(ThreadState::Unknown, |status| ThreadState::of_status(&status))
     }
 
-    fn of_status(status: &str) -> Fate {
+    fn of_status(status: &str) -> ThreadState {
         let mask = |name| {
             let line = status.lines().find_map(|line: &str| line.strip_prefix(name));
             line.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok()).unwrap_or(0)
@@ -341,11 +344,11 @@ impl Fate {
 
         // The kernel makes no SIGKILL of a signal that dumps core, nor of one that follows a handled signal.
         if (mask("SigPnd:") | mask("ShdPnd:")) & !survived != 0 {
-            return Fate::Killed;
+            return ThreadState::Killed;
         }
 
         // A process frees its memory before it closes its files.
-        if status.contains("VmSize:") { Fate::Living } else { Fate::Exiting }
+        if status.contains("VmSize:") { ThreadState::Living } else { ThreadState::Exiting }
     }
 }
 
@@ -442,22 +445,22 @@ mod tests {
 
     #[test]
     fn a_thread_is_killed_by_any_signal_that_it_does_not_survive() {
-        let fate = |signal: i32, treatment: &str| {
+        let state = |signal: i32, treatment: &str| {
             let mask = format!("{:016x}", 1u64 << (signal - 1));
-            Fate::of_status(&format!("VmSize:\t1 kB\nShdPnd:\t{mask}\n{treatment}:\t{mask}\n"))
+            ThreadState::of_status(&format!("VmSize:\t1 kB\nShdPnd:\t{mask}\n{treatment}:\t{mask}\n"))
         };
         for signal in [libc::SIGKILL, libc::SIGTERM, libc::SIGQUIT] {
-            assert_eq!(fate(signal, "SigPnd"), Fate::Killed);
+            assert_eq!(state(signal, "SigPnd"), ThreadState::Killed);
         }
         for treatment in ["SigBlk", "SigIgn", "SigCgt"] {
-            assert_eq!(fate(libc::SIGHUP, treatment), Fate::Living);
+            assert_eq!(state(libc::SIGHUP, treatment), ThreadState::Living);
         }
-        assert_eq!(fate(libc::SIGTSTP, "SigPnd"), Fate::Living);
+        assert_eq!(state(libc::SIGTSTP, "SigPnd"), ThreadState::Living);
 
-        assert_eq!(Fate::of(std::process::id()), Fate::Living);
-        assert_eq!([Fate::of(INVISIBLE), Fate::of(u32::MAX)], [Fate::Unknown; 2]);
+        assert_eq!(ThreadState::of(std::process::id()), ThreadState::Living);
+        assert_eq!([ThreadState::of(INVISIBLE), ThreadState::of(u32::MAX)], [ThreadState::Unknown; 2]);
         let mut ended = std::process::Command::new("true").spawn().unwrap();
-        while Fate::of(ended.id()) != Fate::Exiting {
+        while ThreadState::of(ended.id()) != ThreadState::Exiting {
             std::thread::sleep(Duration::from_millis(1));
         }
         ended.wait().unwrap();
