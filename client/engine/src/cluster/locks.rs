@@ -5,7 +5,7 @@ use futures::future::BoxFuture;
 
 use crate::Cluster;
 use crate::delegation::BufferedFile;
-use crate::types::messages::{extract, malformed};
+use crate::types::messages::{extract, malformed, no_effect};
 
 /// Result of a lock request.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -118,9 +118,7 @@ impl Cluster {
         if !channel.fenced() {
             return Ok(());
         }
-        // A mutation without effect, which is rejected if the session is gone.
-        let nothing = fs::mutation::Op::Close(fs::CloseInodes { inodes: Vec::new() });
-        channel.mutate_in(&live, &fs::Cred::root(), nothing).await.map(drop)
+        channel.mutate_in(&live, &fs::Cred::root(), no_effect()).await.map(drop)
     }
 
     /// Returns the time for which calls to the leader have had no answer; zero while none is pending.

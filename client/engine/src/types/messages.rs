@@ -7,6 +7,11 @@ pub(crate) fn by_number(inode: u64) -> fs::NodeRef {
     fs::NodeRef { inode, ..Default::default() }
 }
 
+/// Returns a mutation that changes nothing. It is rejected if its session is gone.
+pub(crate) fn no_effect() -> fs::mutation::Op {
+    fs::mutation::Op::Close(fs::CloseInodes::default())
+}
+
 /// Returns the error for an answer of the wrong kind, which a newer or broken namenode sends.
 pub(crate) fn malformed<T>(what: &str) -> Result<T> {
     Err(ErrorCode::Malformed.because(format!("the namenode's answer to {what}")))

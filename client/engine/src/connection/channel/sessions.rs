@@ -19,9 +19,8 @@ const OPENING_WAIT: Duration = Duration::from_secs(1);
 impl Channel {
     /// Returns the session, opened now if there is none, within the timeout of an operation.
     pub(crate) async fn session_in_time(&self) -> Result<Arc<Session>> {
-        let timeout = self.shared.config.operation_timeout;
-        let late = || self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout);
-        self.patience().wait(self.patience().deadline(), self.session()).await.ok_or_else(late)?
+        let opened = self.patience().wait(self.patience().deadline(), self.session()).await;
+        opened.ok_or_else(|| self.timeout_error())?
     }
 
     /// Opens a session if there is none, and never another: when the cluster ends it, this client changes nothing any more.

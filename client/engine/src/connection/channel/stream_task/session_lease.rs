@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::{InFlightCall, StreamTask};
 use crate::connection::channel::{Kind, expired};
 use crate::connection::session::Session;
+use crate::types::messages::no_effect;
 
 /// A session that the leader has reported as expired, perhaps by mistake.
 pub(super) struct ExpiryCheck {
@@ -17,10 +18,9 @@ pub(super) struct ExpiryCheck {
     pub(super) probe: u64,
 }
 
-/// Returns a mutation that changes nothing.
-fn no_effect(session: &Arc<Session>) -> Kind {
-    let op = fs::mutation::Op::Close(fs::CloseInodes { inodes: Vec::new() });
-    Kind::Write(Some(session.next_seq()), fs::Mutation { op: Some(op) })
+/// Returns a call that passes through the log, and changes nothing.
+fn probe(session: &Arc<Session>) -> Kind {
+    Kind::Write(Some(session.next_seq()), fs::Mutation { op: Some(no_effect()) })
 }
 
 impl StreamTask {
@@ -43,7 +43,7 @@ impl StreamTask {
             return;
         }
         self.expiry_check = Some(ExpiryCheck { session: session.id(), probe: self.next_id });
-        self.queue_own_call(no_effect(&session));
+        self.queue_own_call(probe(&session));
     }
 
     /// Has the client give up what the leader has revoked, and then tells the leader so.
@@ -71,7 +71,7 @@ impl StreamTask {
         session.acknowledge_revocations(revocations.count);
 
         // Until then, a successor would get no locks.
-        self.queue_own_call(no_effect(&session));
+        self.queue_own_call(probe(&session));
     }
 
     /// Expires a session and fails its calls, which may or may not have been applied.
