@@ -1,3 +1,4 @@
+use super::watch::received_renewals;
 use super::*;
 
 const LEASE: Duration = Duration::from_secs(30);
