@@ -77,6 +77,10 @@ impl Group {
         fs::read_to_string(self.log(at)).unwrap_or_default()
     }
 
+    fn logs(&self) -> String {
+        (0..3).map(|at| self.log_text(at)).collect()
+    }
+
     fn addresses(&self) -> String {
         let all: Vec<String> = self.ports.iter().map(|(_, seen)| format!("127.0.0.1:{seen}")).collect();
         all.join(",")
@@ -126,7 +130,7 @@ impl Group {
     fn ok(&self, args: &[&str]) {
         let output = self.client(args);
         let printed = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "cairn {args:?}: {printed}\n{}", self.log_text(0));
+        assert!(output.status.success(), "cairn {args:?}: {printed}\n{}", self.logs());
     }
 
     #[track_caller]
@@ -136,8 +140,7 @@ impl Group {
             if let Some(found) = poll() {
                 return found;
             }
-            let logs = || (0..3).map(|at| self.log_text(at)).collect::<String>();
-            assert!(Instant::now() < deadline, "waited in vain for {what}\n{}", logs());
+            assert!(Instant::now() < deadline, "waited in vain for {what}\n{}", self.logs());
             thread::sleep(Duration::from_millis(200));
         }
     }

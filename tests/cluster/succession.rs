@@ -501,7 +501,7 @@ fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
             command
         };
         let keeper = Keeper::start(command, stored).unwrap();
-        keeper.wait_until_ready(Some(2 * TIMEOUT)).unwrap();
+        keeper.wait_until_ready(Some(TIMEOUT)).unwrap();
         keeper
     };
     let first = keep(Stored::new());
@@ -517,14 +517,14 @@ fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
     // The mount stays with its directory.
     cluster.ok(&["mv", "/teams/a", "/teams/b"]);
     first.stop(libc::SIGHUP);
-    first.wait(Some(2 * TIMEOUT)).expect("it leaves");
+    first.wait(Some(TIMEOUT)).expect("it leaves");
     let second = keep(first.take_stored());
     assert!(writer.0.wait().unwrap().success());
     fs::rename(point.join("inner/file"), point.join("top")).unwrap();
     fs::hard_link(point.join("top"), point.join("link")).unwrap();
     assert_eq!(cluster.ok(&["cat", "/teams/b/link"]), "unsynced");
     second.stop(libc::SIGTERM);
-    assert_eq!(second.wait(Some(2 * TIMEOUT)), Some(true));
+    assert_eq!(second.wait(Some(TIMEOUT)), Some(true));
     assert!(second.take_stored().is_empty() && fs::read_dir(point).unwrap().next().is_none());
 }
 

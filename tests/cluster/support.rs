@@ -121,6 +121,14 @@ impl Cluster {
         };
         let tar = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(cluster.dir.path()).status();
         assert!(tar.expect("tar starts").success());
+
+        // `cluster up` keeps the options with which a cluster was made, and these were the defaults.
+        let path = cluster.dir().join("cluster.json");
+        let mut stored: Value = serde_json::from_slice(&fs::read(&path).expect("its options")).expect("JSON");
+        let seconds: f64 = ELECTION_TIMEOUT.parse().expect("a number");
+        stored["shape"]["election_timeout_ms"] = ((seconds * 1000.0) as u64).into();
+        fs::write(&path, stored.to_string()).expect("its options");
+
         let mut up = vec!["up"];
         up.extend(args);
         cluster.cluster_verb(&up);

@@ -11,7 +11,7 @@ use crate::mounting::can_mount;
 use crate::support::{Cluster, text};
 
 /// Time after which a test fails if an expected state has not been reached.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// An empty directory for a mount, removed at the end. If something is still mounted there, it stays.
 pub struct MountPoint(PathBuf);
@@ -134,7 +134,7 @@ pub fn open(path: &Path) -> File {
 
 #[track_caller]
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 4 * TIMEOUT;
+    let deadline = Instant::now() + 2 * TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "waited in vain for {what}");
         std::thread::sleep(Duration::from_millis(10));

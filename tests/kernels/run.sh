@@ -11,7 +11,7 @@ checkout=$(realpath "$here/../..")
 target=$(realpath -ms "${CARGO_TARGET_DIR:-$checkout/target}")
 unpacked=$target/kernels
 
-# Emulation is about 20 times slower, and the harness still allows a wait 30 s and a test 15 minutes. So these are few.
+# Emulation is about 20 times slower, and the harness still allows a wait 90 s and a test 15 minutes. So these are few.
 default_filters=(
     kernel_caches::a_write_behind_the_bytes_of_another_mount_leaves_no_zeros
     kernel_caches::changed_pages_are_written_back_before_an_unlock

@@ -90,7 +90,7 @@ fn a_writer_sees_no_error_while_the_driver_is_replaced() {
     driver.wait_for_log("wrong", "unknown mount option");
     drop(wrong);
     // One that ends when it has been given the mount.
-    let taker = fd_passing::connect(&driver.dir.join("mounts/1.sock"), 4 * TIMEOUT).unwrap();
+    let taker = fd_passing::connect(&driver.dir.join("mounts/1.sock"), 2 * TIMEOUT).unwrap();
     let request = serde_json::json!({ "Give": driver.staging(&busy) }).to_string();
     fd_passing::send(&taker, &[&(request.len() as u32).to_be_bytes(), request.as_bytes()].concat(), None)
         .unwrap();
