@@ -13,6 +13,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::Value;
 
 /// Time after which a test fails if the cluster has not reached an expected state.
@@ -43,6 +44,12 @@ impl Group {
         // Linux shares the CPU among sessions, and each node of a local cluster has its own. In the session of all tests,
         // the relays and namenodes would starve for longer than an election timeout.
         let _ = nix::unistd::setsid();
+        prefer_session_of(std::process::id());
+
+        // A vote needs an fsync, which takes longer than an election timeout while other tests write large files.
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let _ = mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), None::<&str>);
+
         let places: Arc<[Place; 3]> = Arc::default();
         places.iter().for_each(|place| place.away_ms.store(away_ms, Ordering::Relaxed));
         let ports = (0..3).map(|at| {
@@ -58,13 +65,7 @@ impl Group {
             });
             (own, seen)
         });
-        let mut group = Group {
-            dir: tempfile::tempdir().expect("a temporary directory"),
-            ports: ports.collect(),
-            places,
-            processes: [const { None }; 3],
-            flags,
-        };
+        let mut group = Group { dir, ports: ports.collect(), places, processes: [const { None }; 3], flags };
         (0..3).for_each(|at| group.run(at));
         group
     }
@@ -110,6 +111,7 @@ impl Group {
             })
         };
         let process = command.spawn().expect("cairn starts");
+        prefer_session_of(process.id());
         self.places[at].pid.store(process.id(), Ordering::Relaxed);
         self.processes[at] = Some(process);
     }
@@ -163,7 +165,13 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         (0..3).for_each(|at| self.kill(at));
+        let _ = umount2(self.dir.path(), MntFlags::MNT_DETACH);
     }
+}
+
+/// Gives the session of a process the CPU before those of other tests. Only root may.
+fn prefer_session_of(pid: u32) {
+    let _ = fs::write(format!("/proc/{pid}/autogroup"), "-15");
 }
 
 /// Returns a free port below those that the kernel gives to relays and connections, one of which could otherwise
