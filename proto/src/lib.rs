@@ -17,7 +17,7 @@ pub mod inventory;
 pub mod ladder;
 pub mod limits;
 pub mod lock;
-mod mutation_class;
+pub mod mutation_properties;
 pub mod pace;
 pub mod path;
 pub mod policy;
@@ -36,7 +36,7 @@ pub mod version;
 pub use datanode_name::datanode_name;
 pub use delegation_conflict::DelegationConflict;
 pub use error::{Cause, Error, ErrorCode, Result};
-pub use mutation_class::MutationClass;
+pub use mutation_properties::MutationClass;
 
 // The nesting mirrors the protobuf packages: generated code refers to other packages by it.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]

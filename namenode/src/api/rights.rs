@@ -1,4 +1,5 @@
-//! The right that each call needs. The matches have no wildcard, so each new call needs a decision.
+//! The right that each call needs. The matches have no wildcard, so each new call needs a decision. For a mutation, it is
+//! made in [`cairn_proto::mutation_properties`].
 //!
 //! `docs/rights-by-call.md` prints this table, and a cluster test compares the two. File permissions and the confinement to a
 //! directory are checked afterwards, by the state machine.
@@ -7,8 +8,9 @@ use cairn_authority::machine_of;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::tls::right::Right;
 use cairn_proto::control::call;
-use cairn_proto::credentials::{is_protected, is_secret};
+use cairn_proto::credentials::is_secret;
 use cairn_proto::fs::{Mutation, mutation, query};
+use cairn_proto::mutation_properties::Privilege;
 use cairn_proto::{Error, ErrorCode};
 
 /// The remote procedures that need a certificate.
@@ -67,7 +69,7 @@ pub fn needed(caller: &PeerIdentity, kind: &call::Kind) -> Right {
         {
             Right::Observe
         }
-        call::Kind::Mutation(write) => of_all(&write.mutation, caller.subdir().is_some()),
+        call::Kind::Mutation(write) => of_all(&write.mutation, Tenancy::of(caller)),
     }
 }
 
@@ -77,11 +79,8 @@ pub fn may_have_session(caller: &PeerIdentity) -> bool {
 }
 
 fn is_session_upkeep(mutation: Option<&Mutation>) -> bool {
-    use mutation::Op::{Close, CloseSession, OpenSession};
-    matches!(
-        mutation.and_then(|mutation| mutation.op.as_ref()),
-        Some(OpenSession(_) | CloseSession(_) | Close(_))
-    )
+    let op = mutation.and_then(|mutation| mutation.op.as_ref());
+    op.is_some_and(|op| matches!(op.properties().privilege, Privilege::Upkeep))
 }
 
 /// Refuses a call on a client's stream unless the caller has its right.
@@ -148,68 +147,35 @@ fn of_query(op: &query::Op) -> Right {
     }
 }
 
-fn of_all<'a>(mutations: impl IntoIterator<Item = &'a Mutation>, is_confined: bool) -> Right {
-    let ops = mutations.into_iter().filter_map(|mutation| mutation.op.as_ref());
-    ops.map(|op| of_mutation(op, is_confined)).max().unwrap_or(Right::Files)
+/// Whether a caller is confined to a directory.
+#[derive(Debug, Clone, Copy)]
+enum Tenancy {
+    Tenant,
+    WholeCluster,
 }
 
-fn of_mutation(op: &mutation::Op, is_confined: bool) -> Right {
-    use mutation::Op;
-    let of_attribute = |name: &[u8]| if is_protected(name) { Right::Gateway } else { Right::Files };
-    match op {
-        Op::Transaction(all) => of_all(&all.mutations, is_confined),
-        Op::ApplyDelegatedOps(all) => {
-            of_all(all.ops.iter().filter_map(|op| op.mutation.as_ref()), is_confined)
-        }
-        Op::SetXattr(request) => of_attribute(&request.name),
-        Op::RemoveXattr(request) => of_attribute(&request.name),
-        // A tenant divides its own quota, which it cannot change.
-        Op::SetQuota(_) if is_confined => Right::Files,
-        Op::SetQuota(_) => Right::Gateway,
-        Op::SetSchedule(request) if request.at.is_some() => Right::Files,
-        Op::SetSchedule(_)
-        | Op::SetTrash(_)
-        | Op::ChangeSetting(_)
-        | Op::AcceptRestore(_)
-        | Op::SetUserLimit(_) => Right::Admin,
-        // `validate` refuses these for every client.
-        cairn_proto::leader_mutation!() => Right::Admin,
-        Op::Create(_)
-        | Op::Mkdir(_)
-        | Op::Mknod(_)
-        | Op::Symlink(_)
-        | Op::Link(_)
-        | Op::Rename(_)
-        | Op::Unlink(_)
-        | Op::Rmdir(_)
-        | Op::RemoveTree(_)
-        | Op::SetAttr(_)
-        | Op::SetReplication(_)
-        | Op::UpdateAtimes(_)
-        | Op::Allocate(_)
-        | Op::Commit(_)
-        | Op::Seal(_)
-        | Op::ClearRange(_)
-        | Op::CloneRange(_)
-        | Op::Open(_)
-        | Op::Close(_)
-        | Op::SetLock(_)
-        | Op::OpenSession(_)
-        | Op::CloseSession(_)
-        | Op::ReserveInodes(_)
-        | Op::ReserveQuota(_)
-        | Op::ChangePortion(_)
-        | Op::DelegateTree(_)
-        | Op::ReturnDelegations(_)
-        | Op::MoveToTrash(_)
-        | Op::RestoreFromTrash(_)
-        | Op::PurgeTrash(_)
-        | Op::RestoreRemoved(_)
-        | Op::PurgeRemoved(_)
-        | Op::CreateSnapshot(_)
-        | Op::RemoveSnapshot(_)
-        | Op::RenameSnapshot(_)
-        | Op::ChangeMirror(_) => Right::Files,
+impl Tenancy {
+    fn of(caller: &PeerIdentity) -> Tenancy {
+        if caller.subdir().is_some() { Tenancy::Tenant } else { Tenancy::WholeCluster }
+    }
+}
+
+fn of_all<'a>(mutations: impl IntoIterator<Item = &'a Mutation>, tenancy: Tenancy) -> Right {
+    let ops = mutations.into_iter().filter_map(|mutation| mutation.op.as_ref());
+    ops.map(|op| of_mutation(op, tenancy)).max().unwrap_or(Right::Files)
+}
+
+fn of_mutation(op: &mutation::Op, tenancy: Tenancy) -> Right {
+    match op.properties().privilege {
+        Privilege::Files | Privilege::Upkeep => Right::Files,
+        Privilege::Gateway => Right::Gateway,
+        Privilege::GatewayOrTenant => match tenancy {
+            Tenancy::Tenant => Right::Files,
+            Tenancy::WholeCluster => Right::Gateway,
+        },
+        Privilege::Admin => Right::Admin,
+        Privilege::OfParts(parts) => of_all(parts, tenancy),
+        Privilege::OfSeries(ops) => of_all(ops.iter().filter_map(|op| op.mutation.as_ref()), tenancy),
     }
 }
 
@@ -233,7 +199,8 @@ mod tests {
                 Op::Transaction(Transaction { expected: vec![], mutations: vec![set(b"user.a"), set(name)] });
             let ops =
                 vec![DelegatedOp { mutation: Some(Mutation { op: Some(inner) }), ..Default::default() }];
-            assert_eq!(of_mutation(&Op::ApplyDelegatedOps(ApplyDelegatedOps { ops, last: 0 }), false), right);
+            let series = Op::ApplyDelegatedOps(ApplyDelegatedOps { ops, last: 0 });
+            assert_eq!(of_mutation(&series, Tenancy::WholeCluster), right);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::leader_mutation;
+use cairn_proto::mutation_properties::Fencing;
 
 use super::ReplayLog;
 use super::fate::CommitGuard;
@@ -59,56 +59,7 @@ pub(crate) fn of(op: &Op) -> Option<u64> {
 
 /// Returns whether `op` is one of those with which a mount changes files and names.
 pub(crate) fn is_change(op: &Op) -> bool {
-    // No wildcard: a new mutation must not miss the lock fence and the replay's record of results unnoticed.
-    match op {
-        Op::Commit(_)
-        | Op::Create(_)
-        | Op::Mkdir(_)
-        | Op::Mknod(_)
-        | Op::Symlink(_)
-        | Op::Link(_)
-        | Op::Rename(_)
-        | Op::Unlink(_)
-        | Op::Rmdir(_)
-        | Op::SetAttr(_)
-        | Op::ClearRange(_)
-        | Op::CloneRange(_)
-        | Op::SetXattr(_)
-        | Op::RemoveXattr(_) => true,
-        Op::SetReplication(_)
-        | Op::SetQuota(_)
-        | Op::MoveToTrash(_)
-        | Op::RestoreFromTrash(_)
-        | Op::PurgeTrash(_)
-        | Op::RestoreRemoved(_)
-        | Op::PurgeRemoved(_)
-        | Op::RemoveTree(_)
-        | Op::CreateSnapshot(_)
-        | Op::RemoveSnapshot(_)
-        | Op::RenameSnapshot(_)
-        | Op::ChangeMirror(_)
-        | Op::DelegateTree(_)
-        | Op::Transaction(_)
-        | Op::Allocate(_)
-        | Op::Seal(_)
-        | Op::Open(_)
-        | Op::Close(_)
-        | Op::OpenSession(_)
-        | Op::CloseSession(_)
-        | Op::SetLock(_)
-        | Op::UpdateAtimes(_)
-        | Op::ReserveInodes(_)
-        | Op::ReserveQuota(_)
-        | Op::ApplyDelegatedOps(_)
-        | Op::ReturnDelegations(_)
-        | Op::ChangePortion(_)
-        | Op::SetTrash(_)
-        | Op::SetSchedule(_)
-        | Op::AcceptRestore(_)
-        | Op::SetUserLimit(_)
-        | Op::ChangeSetting(_)
-        | leader_mutation!() => false,
-    }
+    op.properties().fencing == Fencing::Fenced
 }
 
 /// Runs `work`, whose one commit or series of delegated operations stores these records.

@@ -1,4 +1,5 @@
-//! What a confined caller may ask for. The matches have no wildcard, so each new kind of request needs a decision.
+//! What a confined caller may ask for. The matches have no wildcard, so each new kind of request needs a decision. For a
+//! mutation, it is made in [`cairn_proto::mutation_properties`].
 //!
 //! Every `NodeRef` is checked while it is resolved ([`super::way`]). What a request names by a bare number is checked here,
 //! unless a comment says where.
@@ -8,6 +9,7 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Answer, Cred, LockMode, SetLock, TreeUsage, answer, mutation, query};
+use cairn_proto::mutation_properties::Reach;
 
 use crate::confinement::{Confinement, Position, is_under_quota_of, require, traversal};
 use crate::error::ApplyResult;
@@ -18,64 +20,22 @@ use crate::{key, records};
 /// Refuses a mutation that the view's reader may not make. Each one in a series or a transaction has to be admitted by
 /// itself, when its turn has come.
 pub(crate) fn admit_mutation(view: &dyn View, cred: &Cred, op: &mutation::Op) -> ApplyResult<()> {
-    use mutation::Op;
     let Some(confinement) = view.confinement() else { return Ok(()) };
-    match op {
-        // By `NodeRef` only. A name needs a directory inside, so the top one is neither moved nor removed.
-        Op::Create(_)
-        | Op::Mkdir(_)
-        | Op::Mknod(_)
-        | Op::Symlink(_)
-        | Op::Link(_)
-        | Op::Rename(_)
-        | Op::Unlink(_)
-        | Op::Rmdir(_)
-        | Op::RemoveTree(_)
-        | Op::MoveToTrash(_)
-        | Op::SetAttr(_)
-        | Op::SetXattr(_)
-        | Op::RemoveXattr(_)
-        | Op::SetReplication(_)
-        | Op::CreateSnapshot(_)
-        | Op::RemoveSnapshot(_)
-        | Op::RenameSnapshot(_) => Ok(()),
-        // About what the session has.
-        Op::Allocate(_)
-        | Op::Seal(_)
-        | Op::Close(_)
-        | Op::ReserveInodes(_)
-        | Op::ReturnDelegations(_)
-        | Op::CloseSession(_) => Ok(()),
-        Op::ApplyDelegatedOps(_) | Op::Transaction(_) => Ok(()),
-        // One file that was moved out does not fail the others: `data::commit` and `namespace::atime` check each.
-        Op::Commit(_) | Op::UpdateAtimes(_) => Ok(()),
-        // The old portion is returned in any case; `accounting::portion` checks the new one.
-        Op::ChangePortion(_) | Op::ReserveQuota(_) => Ok(()),
-        Op::ClearRange(request) => require(view, request.inode),
-        // `data::commit` checks the target.
-        Op::CloneRange(request) => require(view, request.source),
-        Op::Open(request) => require(view, request.inode),
-        Op::SetLock(request) if is_release(view, request)? => Ok(()),
-        Op::SetLock(request) => require(view, request.inode),
-        Op::DelegateTree(request) => request.inodes.iter().try_for_each(|&id| require(view, id)),
-        Op::SetQuota(request) => {
-            match confinement.of_number(view, resolve_with_mirror(view, cred, &request.at)?.id)? {
-                Position::Below => Ok(()),
-                _ => Err(confinement.refusal("this quota is set by an administrator").into()),
-            }
-        }
-        Op::SetSchedule(request) if request.at.is_some() => Ok(()),
-        Op::RestoreFromTrash(_) | Op::PurgeTrash(_) | Op::RestoreRemoved(_) | Op::PurgeRemoved(_) => {
-            no_trash(confinement)
-        }
-        Op::SetSchedule(_)
-        | Op::SetTrash(_)
-        | Op::ChangeMirror(_)
-        | Op::ChangeSetting(_)
-        | Op::AcceptRestore(_)
-        | Op::SetUserLimit(_)
-        | Op::OpenSession(_)
-        | cairn_proto::leader_mutation!() => whole_cluster(confinement),
+
+    match op.properties().reach {
+        Reach::Paths | Reach::Held => Ok(()),
+        // `data::commit`, `namespace::atime` and `accounting::portion` check each piece.
+        Reach::Piecewise => Ok(()),
+        Reach::Inode(id) => require(view, id),
+        Reach::Inodes(ids) => ids.iter().try_for_each(|&id| require(view, id)),
+        Reach::Lock(request) if is_release(view, request)? => Ok(()),
+        Reach::Lock(request) => require(view, request.inode),
+        Reach::Quota(at) => match confinement.of_number(view, resolve_with_mirror(view, cred, at)?.id)? {
+            Position::Below => Ok(()),
+            _ => Err(confinement.refusal("this quota is set by an administrator").into()),
+        },
+        Reach::Trash => no_trash(confinement),
+        Reach::Cluster => whole_cluster(confinement),
     }
 }
 
