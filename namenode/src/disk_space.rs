@@ -269,7 +269,7 @@ impl DiskSpace {
 
 #[cfg(test)]
 mod tests {
-    use cairn_host::disk::simulated::SimulatedDisk;
+    use cairn_simulated_disk::SimulatedDisk;
 
     use super::*;
 

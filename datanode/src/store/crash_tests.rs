@@ -9,10 +9,10 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_host::disk::simulated::{DiskSession, Operation, SimulatedDisk};
 use cairn_proto::ErrorCode;
 use cairn_proto::checksum::BlockCrc;
 use cairn_proto::data::Append;
+use cairn_simulated_disk::{DiskSession, Operation, SimulatedDisk};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 

@@ -1,8 +1,8 @@
 //! Files and directories.
 //!
 //! [`Disk`] and [`DiskFile`] have the disk operations that CairnFS needs and no more: positional reads and
-//! writes, syncs, and a few operations on names. [`RealDisk`] is the operating system's disk, [`simulated`]
-//! one in memory that loses unsynced data. Callers may rely on the guarantees of POSIX:
+//! writes, syncs, and a few operations on names. [`RealDisk`] is the operating system's disk; tests have
+//! one in memory that loses unsynced data (`cairn-simulated-disk`). Callers may rely on the guarantees of POSIX:
 //!
 //! - bytes are durable once a `sync_*` of their file has returned, a name (created, changed or removed) once
 //!   a [`Disk::sync_dir`] of its directory has;
@@ -13,7 +13,6 @@ mod aio;
 mod direct;
 mod real;
 mod rotational;
-pub mod simulated;
 
 use std::ffi::OsString;
 use std::fmt::Debug;

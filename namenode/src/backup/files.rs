@@ -121,9 +121,9 @@ impl Write for SyncingWriter<'_> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_host::disk::simulated::SimulatedDisk;
     use cairn_metadata::memory::MemoryStore;
     use cairn_metadata::store::Store;
+    use cairn_simulated_disk::SimulatedDisk;
 
     use super::*;
 

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cairn_host::disk::SharedDisk;
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_metadata::records;
 use cairn_metadata::store::Store;
 use cairn_proto::fs::{Command, CommandBatch, InitializeCluster, OpenSession, mutation};
 use cairn_proto::{Error, ErrorCode};
+use cairn_simulated_disk::SimulatedDisk;
 
 use super::restore::{NewGroup, Restored, require_finished, resume};
 use crate::identity::{Identity, Phase};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_host::disk::simulated::{Operation, SimulatedDisk};
+use cairn_simulated_disk::{Operation, SimulatedDisk};
 use parking_lot::Mutex;
 use rand::{Rng, RngCore, SeedableRng};
 

@@ -233,9 +233,9 @@ fn needed(received: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use cairn_host::disk::simulated::SimulatedDisk;
     use cairn_metadata::memory::MemoryStore;
     use cairn_metadata::store::{Durability, Store, Table};
+    use cairn_simulated_disk::SimulatedDisk;
     use tonic::Code;
 
     use super::*;

@@ -228,9 +228,9 @@ impl Transfer {
 
 #[cfg(test)]
 mod tests {
-    use cairn_host::disk::simulated::SimulatedDisk;
     use cairn_metadata::memory::MemoryStore;
     use cairn_metadata::store::{Durability, Store, Table};
+    use cairn_simulated_disk::SimulatedDisk;
 
     use super::super::retention::Retention;
     use super::*;

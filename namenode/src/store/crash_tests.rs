@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use cairn_host::disk::simulated::{Operation, SimulatedDisk};
 use cairn_metadata::check::check;
 use cairn_metadata::memory::MemoryStore;
 use cairn_metadata::store::{Durability, Store, StoreError, Table};
@@ -13,6 +12,7 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     Command, CommandBatch, Cred, InitializeCluster, Mkdir, Mutation, NodeRef, OpenSession,
 };
+use cairn_simulated_disk::{Operation, SimulatedDisk};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_proto::fs::{Rmdir, SpaceStep};
+use cairn_simulated_disk::SimulatedDisk;
 
 use super::*;
 

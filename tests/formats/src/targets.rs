@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use cairn_datanode::store::{ReadBuffers, Store, StoreConfig};
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_host::disk::{Access, SharedDisk};
 use cairn_metadata::memory::{MemoryStore, Tables};
 use cairn_metadata::{apply, check};
@@ -14,6 +13,7 @@ use cairn_proto::data::{Request, Response};
 use cairn_proto::frame::{self, Lengths, PREFIX_BYTES};
 use cairn_proto::fs::CommandBatch;
 use cairn_proto::limits::{BLOCK_SIZE, MAX_HEADER, MAX_PAYLOAD};
+use cairn_simulated_disk::SimulatedDisk;
 use prost::Message;
 
 use crate::golden;

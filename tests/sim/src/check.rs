@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use cairn_engine::Cluster;
 use cairn_host::Env;
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_proto::control::EndSessionRequest;
 use cairn_proto::fs::session_wait::Reason;
+use cairn_simulated_disk::SimulatedDisk;
 
 use crate::history::History;
 use crate::invariants::silence::Silence;

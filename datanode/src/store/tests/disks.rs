@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_host::disk::{self, SharedDisk};
 use cairn_proto::ErrorCode;
+use cairn_simulated_disk::SimulatedDisk;
 use tempfile::TempDir;
 
 use super::super::{ReplicaState, Store, StoreConfig};

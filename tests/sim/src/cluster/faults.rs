@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_datanode::store::format::{HEADER, Header, Kind};
-use cairn_host::disk::simulated::{Operation, SimulatedDisk};
+use cairn_simulated_disk::{Operation, SimulatedDisk};
 
 use super::{CHECKER, Cluster, FIRST_DATANODE, Role, nanos};
 use crate::event;

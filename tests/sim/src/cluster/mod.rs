@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use cairn_host::Env;
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
+use cairn_simulated_disk::SimulatedDisk;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cairn_host::Env;
-use cairn_host::disk::simulated::SimulatedDisk;
+use cairn_simulated_disk::SimulatedDisk;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{CHECKER, Cluster, nanos};

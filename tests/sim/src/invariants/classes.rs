@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use cairn_engine::Cluster;
 use cairn_engine::fs::{ChunkInfo, Classes};
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_proto::storage_class::StorageClass;
+use cairn_simulated_disk::SimulatedDisk;
 
 use super::garbage::{chunk_of, is_used};
 use crate::client::root;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use cairn_engine::fs::ChunkInfo;
 use cairn_engine::{Cluster, ErrorCode};
-use cairn_host::disk::simulated::SimulatedDisk;
+use cairn_simulated_disk::SimulatedDisk;
 
 /// Returns the chunk that a data file belongs to.
 pub(super) fn chunk_of(path: &Path) -> Option<u64> {

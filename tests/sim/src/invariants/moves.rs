@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_metadata::records;
 use cairn_metadata::store::View;
 use cairn_metadata::stripe::wanted_replicas;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::ChunkState;
 use cairn_proto::store::Chunk;
+use cairn_simulated_disk::SimulatedDisk;
 use parking_lot::Mutex;
 
 use crate::cluster::faults::replicas;

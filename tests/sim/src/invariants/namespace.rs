@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_metadata::store::{Store, StoreError, Table, View};
 use cairn_metadata::{check, key, records};
 use cairn_namenode::store::RedbStore;
 use cairn_proto::store::Chunk;
+use cairn_simulated_disk::SimulatedDisk;
 
 use crate::history::History;
 use crate::nodes::namenode;

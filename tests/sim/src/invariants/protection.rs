@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_engine::Cluster;
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_metadata::check;
 use cairn_namenode::Observer;
 use cairn_proto::redundancy::Redundancy;
+use cairn_simulated_disk::SimulatedDisk;
 
 use super::garbage::{is_used, replicas_on};
 use super::moves::Monitor;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cairn_datanode::store::{ReadBuffers, Store};
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::ChunkState;
 use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::store::Chunk;
+use cairn_simulated_disk::SimulatedDisk;
 
 use crate::history::History;
 use crate::nodes::datanode;

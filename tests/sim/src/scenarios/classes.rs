@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cairn_engine::{File, fs};
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_proto::storage_class::StorageClass;
+use cairn_simulated_disk::SimulatedDisk;
 
 use super::actor::{Actor, content, new_file};
 use super::{Failure, Outcome, pause};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_host::disk::{Access, Disk};
+use cairn_simulated_disk::SimulatedDisk;
 use futures::future::try_join_all;
 
 use super::actor::{Actor, Log, content, new_file};

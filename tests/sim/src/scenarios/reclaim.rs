@@ -2,9 +2,9 @@
 
 use cairn_engine::{ErrorCode, fs};
 use cairn_host::disk::Disk;
-use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_proto::coding::Coding;
 use cairn_proto::ladder::datanode_reserve;
+use cairn_simulated_disk::SimulatedDisk;
 use futures::future::try_join_all;
 
 use super::actor::{Actor, content, new_file};

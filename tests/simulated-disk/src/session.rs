@@ -6,9 +6,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use cairn_host::disk::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space};
 use parking_lot::Mutex;
 
-use super::super::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space};
 use super::path_key::PathKey;
 use super::{Change, Entry, File, Operation, SimulatedDisk, sim_file};
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
-use super::super::{Access, Disk, FileType, Handle, create_dirs, read, replace};
+use cairn_host::disk::{Access, Disk, FileType, Handle, create_dirs, read, replace};
+
 use super::*;
 
 const SEEDS: u64 = 300;
