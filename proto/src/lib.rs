@@ -13,6 +13,7 @@ mod delegation_conflict;
 pub mod error;
 mod extent;
 pub mod frame;
+pub mod inode_rules;
 pub mod inventory;
 pub mod ladder;
 pub mod limits;

@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use cairn_proto::acl::{DEFAULT, is_list};
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation, outcome};
+use cairn_proto::inode_rules::SETGID;
 use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, XATTR_OPS};
 use cairn_proto::{Result, fs};
 
 use super::effects::{number, place};
 use super::local_namespace::LocalError::{self, NoNumbers, NotLocal};
-use super::local_namespace::{LocalNamespace, Place, SETGID};
+use super::local_namespace::{LocalNamespace, Place};
 use super::user_rights::UserRights;
 use super::{Delegations, Namespace};
 

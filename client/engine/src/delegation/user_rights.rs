@@ -7,20 +7,17 @@
 use cairn_proto::acl::is_list;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, Attr, Cred, FileKind, NodeRef, query};
+use cairn_proto::inode_rules::{SETGID, SETUID, in_group};
 use cairn_proto::limits::DIRECTORY_GID;
 
 use super::effects::{number, place};
-use super::local_namespace::{LocalNamespace, SETGID, SETUID};
+use super::local_namespace::LocalNamespace;
 
 const READ: u32 = 0o400;
 const WRITE: u32 = 0o200;
 const SEARCH: u32 = 0o100;
 /// A user's commit clears these bits, and may be applied after later changes. So no delegated file has them.
 const SET_ID: u32 = SETUID | SETGID;
-
-fn is_member(user: &Cred, gid: u32) -> bool {
-    user.gid == gid || user.groups.contains(&gid)
-}
 
 /// Gives a new inode the owner and the group that the leader would give it: the caller knows only its local user.
 pub(super) fn set_owner(user: &Cred, op: &mut Op) {
@@ -30,7 +27,7 @@ pub(super) fn set_owner(user: &Cred, op: &mut Op) {
     | Op::Symlink(fs::Symlink { uid, gid, .. }) = op
     {
         *uid = user.uid;
-        if !is_member(user, *gid) && *gid != DIRECTORY_GID {
+        if !in_group(user, *gid) && *gid != DIRECTORY_GID {
             *gid = user.gid;
         }
     }
@@ -81,8 +78,7 @@ impl UserRights<'_> {
             Op::SetAttr(ask) => return self.local_attributes(ask).map(Op::SetAttr),
             Op::SetXattr(fs::SetXattr { at, name, .. }) | Op::RemoveXattr(fs::RemoveXattr { at, name }) => {
                 let attr = self.own(number(at)?, if name.starts_with(b"user.") { WRITE } else { 0 })?;
-                let loses_setgid =
-                    is_list(name) && attr.mode & SETGID != 0 && !is_member(self.user, attr.gid);
+                let loses_setgid = is_list(name) && attr.mode & SETGID != 0 && !in_group(self.user, attr.gid);
                 !loses_setgid && !name.starts_with(b"trusted.")
             }
             Op::Open(_) | Op::Close(_) => true,
@@ -94,7 +90,7 @@ impl UserRights<'_> {
     fn local_attributes(&self, ask: &fs::SetAttr) -> Option<fs::SetAttr> {
         let attr = self.own(number(&ask.at)?, if ask.size.is_some() { WRITE } else { 0 })?;
         let is_allowed = ask.uid.is_none_or(|uid| uid == attr.uid)
-            && ask.gid.is_none_or(|gid| gid == attr.gid && is_member(self.user, gid))
+            && ask.gid.is_none_or(|gid| gid == attr.gid && in_group(self.user, gid))
             && (attr.kind() == FileKind::Directory || ask.mode.is_none_or(|mode| mode & SET_ID == 0));
         // No group is sent: the certificate may be replaced by one with other groups before the operation is applied.
         is_allowed.then(|| fs::SetAttr { gid: None, ..ask.clone() })

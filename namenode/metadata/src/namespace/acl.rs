@@ -1,12 +1,12 @@
-//! Access control lists: setting, removing and inheriting them, and keeping the mode consistent with them.
+//! Access control lists: setting and removing them, and keeping the mode consistent with them.
 
 use cairn_proto::ErrorCode;
 use cairn_proto::acl::{ACCESS, Acl, DEFAULT};
 use cairn_proto::fs::{Cred, FileKind, SetXattr, outcome};
+use cairn_proto::inode_rules::{SETGID, is_outsider, mode_with_acl, stored_access_acl};
 use cairn_proto::store::Inode;
 
 use crate::error::ApplyResult;
-use crate::namespace::permission::{SETGID, in_group};
 use crate::records::{self, InodeRef};
 use crate::txn::batch::Batch;
 
@@ -64,12 +64,11 @@ pub(crate) fn set(
             return Err(ErrorCode::PermissionDenied.because("only directories hand a list down").into());
         }
         (List::Access, _) => {
-            let outsider = cred.uid != 0 && !in_group(cred, inode.gid);
-            if request.drop_setgid || outsider {
+            if request.drop_setgid || is_outsider(cred, inode.gid) {
                 inode.mode &= !SETGID;
             }
-            inode.mode = inode.mode & !0o777 | acl.mode_bits();
-            inode.access_acl = if acl.is_minimal() { Vec::new() } else { acl.encode() }.into();
+            inode.mode = mode_with_acl(inode.mode, &acl);
+            inode.access_acl = stored_access_acl(&acl);
         }
     }
     Ok(changed(batch, found))
@@ -93,30 +92,6 @@ fn changed(batch: &mut Batch, mut found: InodeRef) -> outcome::Result {
     outcome::Result::Attr(records::attr(found.id, &found.inode))
 }
 
-/// Mode and encoded lists of a new inode.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Inherited {
-    pub mode: u32,
-    pub access: Vec<u8>,
-    pub default: Vec<u8>,
-}
-
-/// Returns what an inode of `kind` created with `mode` in `parent` inherits. A directory's default list
-/// replaces the umask.
-pub(crate) fn inherit(parent: &Inode, kind: FileKind, mode: u32, umask: u32) -> Inherited {
-    if kind == FileKind::Symlink {
-        return Inherited { mode, ..Inherited::default() };
-    }
-    let Ok(Some(mut acl)) = Acl::decode(&parent.default_acl) else {
-        return Inherited { mode: mode & !(umask & 0o777), ..Inherited::default() };
-    };
-    let default = if kind == FileKind::Directory { parent.default_acl.to_vec() } else { Vec::new() };
-    acl.restrict(mode);
-    let mode = mode & !0o777 | acl.mode_bits();
-    let access = if acl.is_minimal() { Vec::new() } else { acl.encode() };
-    Inherited { mode, access, default }
-}
-
 /// Returns what is wrong with the lists of an inode, for the state checker.
 pub(crate) fn find_problem(inode: &Inode) -> Option<&'static str> {
     if inode.kind() != FileKind::Directory && !inode.default_acl.is_empty() {
@@ -136,61 +111,5 @@ pub(crate) fn find_problem(inode: &Inode) -> Option<&'static str> {
         }
         Ok(Some(_)) => None,
         _ => Some("has an access control list that is not valid"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Encodes a list: tag, permissions and id of each entry.
-    fn encoded(entries: &[(u16, u16, u32)]) -> Vec<u8> {
-        let mut bytes = 2u32.to_le_bytes().to_vec();
-        for (tag, permissions, id) in entries {
-            bytes.extend(tag.to_le_bytes());
-            bytes.extend(permissions.to_le_bytes());
-            bytes.extend(id.to_le_bytes());
-        }
-        bytes
-    }
-
-    fn usual() -> Vec<u8> {
-        let nobody = u32::MAX;
-        encoded(&[
-            (1, 6, nobody),
-            (2, 6, 7),
-            (4, 4, nobody),
-            (8, 6, 50),
-            (0x10, 4, nobody),
-            (0x20, 0, nobody),
-        ])
-    }
-
-    #[test]
-    fn a_default_list_takes_the_place_of_the_umask() {
-        let usual = usual();
-        let parent = Inode { default_acl: usual.clone().into(), ..Inode::default() };
-        let file = inherit(&parent, FileKind::File, 0o666, 0o077);
-        assert_eq!((file.mode, file.default.is_empty()), (0o640, true));
-        let narrow = inherit(&parent, FileKind::File, 0o4600, 0);
-        assert_eq!(narrow.mode, 0o4600);
-        assert_eq!(
-            Acl::decode(&narrow.access).unwrap().unwrap().mode_bits(),
-            0o600,
-            "the mask lets nobody in"
-        );
-        let directory = inherit(&parent, FileKind::Directory, 0o777, 0o022);
-        assert_eq!((directory.mode, directory.default), (0o640, usual));
-        assert_eq!(inherit(&parent, FileKind::Symlink, 0o777, 0o077).mode, 0o777);
-        let plain = inherit(&Inode::default(), FileKind::File, 0o4666, 0o027);
-        assert_eq!(plain, Inherited { mode: 0o4640, ..Inherited::default() });
-    }
-
-    #[test]
-    fn a_default_list_that_a_mode_can_express_becomes_a_mode() {
-        let base = encoded(&[(1, 7, u32::MAX), (4, 5, u32::MAX), (0x20, 0, u32::MAX)]);
-        let parent = Inode { default_acl: base.into(), ..Inode::default() };
-        let made = inherit(&parent, FileKind::File, 0o666, 0o077);
-        assert_eq!((made.mode, made.access.is_empty()), (0o640, true));
     }
 }

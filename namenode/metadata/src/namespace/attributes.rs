@@ -1,9 +1,9 @@
 //! Mode, owner, times, size and replication of an inode.
 
 use cairn_proto::ErrorCode;
-use cairn_proto::acl::Acl;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{Cred, FileKind, SetAttr, SetReplication, Tiering, outcome};
+use cairn_proto::inode_rules::{acl_after_chmod, is_outsider, mode_after_chown, new_atime, new_mtime};
 use cairn_proto::limits::{CODINGS, LEVEL_0_4, MAX_FILE_SIZE, MAX_REPLICATION};
 
 use crate::accounting::usage;
@@ -12,7 +12,7 @@ use crate::data::policy::{self, Policy};
 use crate::data::{tail, tiers};
 use crate::error::ApplyResult;
 use crate::namespace::open::rights_of_open;
-use crate::namespace::permission::{SETGID, SETUID, WRITE, in_group, require, require_owner};
+use crate::namespace::permission::{SETGID, SETUID, WRITE, require, require_owner};
 use crate::namespace::resolve::resolve;
 use crate::records::{self, InodeRef};
 use crate::txn::batch::Batch;
@@ -85,29 +85,27 @@ fn set_owner(cred: &Cred, found: &mut InodeRef, uid: Option<u32>, gid: Option<u3
         found.inode.uid = uid;
     }
     if let Some(gid) = gid {
-        if cred.uid != 0 && !in_group(cred, gid) {
+        if is_outsider(cred, gid) {
             return Err(ErrorCode::NotPermitted.because("not a member of the group").into());
         }
         found.inode.gid = gid;
     }
-    if found.inode.kind() != FileKind::Directory {
-        found.inode.mode &= !SETUID;
-        // Without group execute the bit means mandatory locking, which a change of owner leaves alone.
-        if found.inode.mode & 0o010 != 0 {
-            found.inode.mode &= !SETGID;
-        }
-    }
+
+    found.inode.mode = mode_after_chown(found.inode.kind(), found.inode.mode);
     Ok(())
 }
 
 fn set_mode(cred: &Cred, found: &mut InodeRef, mode: u32) -> ApplyResult<()> {
     require_owner(cred, &found.inode)?;
-    let outsider = cred.uid != 0 && !in_group(cred, found.inode.gid);
-    let clear = if outsider && found.inode.kind() != FileKind::Directory { SETGID } else { 0 };
+
+    // A program must not run with a group that its owner lacks.
+    let is_foreign = is_outsider(cred, found.inode.gid) && found.inode.kind() != FileKind::Directory;
+    let clear = if is_foreign { SETGID } else { 0 };
     found.inode.mode = mode & 0o7777 & !clear;
-    if let Ok(Some(mut acl)) = Acl::decode(&found.inode.access_acl) {
-        acl.follow_mode(mode);
-        found.inode.access_acl = acl.encode().into();
+
+    // The list repeats the permission bits.
+    if let Some(acl) = acl_after_chmod(&found.inode.access_acl, mode) {
+        found.inode.access_acl = acl;
     }
     Ok(())
 }
@@ -122,11 +120,11 @@ fn set_times(batch: &Batch, cred: &Cred, found: &mut InodeRef, request: &SetAttr
             require(cred, &found.inode, WRITE, "neither owner nor writer")?;
         }
     }
-    let now = |wanted: bool| wanted.then_some(batch.stamp());
-    if let Some(time) = request.atime_ns.or(now(request.atime_now)) {
+
+    if let Some(time) = new_atime(request, batch.stamp()) {
         found.inode.atime_ns = time;
     }
-    if let Some(time) = request.mtime_ns.or(now(request.mtime_now)) {
+    if let Some(time) = new_mtime(request, batch.stamp()) {
         found.inode.mtime_ns = time;
     }
     Ok(())

@@ -4,6 +4,7 @@ use cairn_proto::coding::Coding;
 use cairn_proto::fs::{
     Attr, CreateFile, Created, Cred, FileKind, Mkdir, Mknod, NodeRef, Symlink, Tiering, outcome,
 };
+use cairn_proto::inode_rules::{self, NewInode, Parent, SETGID, in_group, is_outsider};
 use cairn_proto::limits::{
     BLOCK_SIZES, DIRECTORY_GID, LEVEL_0_2, LEVEL_0_4, MAX_PATH, MAX_REPLICATION, REPLACING_CREATES,
     WRITER_LOCKS,
@@ -20,7 +21,7 @@ use crate::namespace::entry::{add_entry, remove_entry};
 use crate::namespace::inode::child;
 use crate::namespace::permission::{self, WRITE, require, require_add, require_remove};
 use crate::namespace::resolve::{EntryRef, node_ref, resolve, resolve_on_way, resolve_place};
-use crate::namespace::{acl, link, open};
+use crate::namespace::{link, open};
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
 use crate::txn::batch::Batch;
@@ -290,24 +291,30 @@ pub(crate) fn make(
     if cred.uid != 0 && creator.uid != cred.uid {
         return Err(ErrorCode::NotPermitted.because("files are made in one's own name").into());
     }
+
     let kind = seed.kind();
     let inherits_group = creator.gid == DIRECTORY_GID && batch.meta.feature_level >= LEVEL_0_2;
     let gid = if inherits_group { parent.inode.gid } else { creator.gid };
     // A program must not run with a group that its owner lacks.
-    let is_foreign = inherits_group && kind != FileKind::Directory && !permission::in_group(cred, gid);
-    let mode = if is_foreign { seed.mode & !permission::SETGID } else { seed.mode };
-    let (mode, gid) = permission::inherit(cred, &parent.inode, kind, mode, gid);
-    if cred.uid != 0 && gid != parent.inode.gid && !permission::in_group(cred, gid) {
+    let is_foreign = inherits_group && kind != FileKind::Directory && !in_group(cred, gid);
+    let mode = if is_foreign { seed.mode & !SETGID } else { seed.mode };
+
+    // The directory may replace the group, so only the resulting one is checked.
+    let above =
+        Parent { mode: parent.inode.mode, gid: parent.inode.gid, default_acl: &parent.inode.default_acl };
+    let inherited = inode_rules::inherit(cred, above, NewInode { kind, mode, gid, umask: creator.umask });
+    if inherited.gid != parent.inode.gid && is_outsider(cred, inherited.gid) {
         return Err(ErrorCode::NotPermitted.because("files are made in one's own group").into());
     }
-    let inherited = acl::inherit(&parent.inode, kind, mode, creator.umask);
-    let (id, now) = (batch.new_inode()?, batch.stamp());
+
+    let id = batch.new_inode()?;
+    let now = batch.stamp();
     let inode = Inode {
         mode: inherited.mode,
-        access_acl: inherited.access.into(),
-        default_acl: inherited.default.into(),
+        access_acl: inherited.access_acl,
+        default_acl: inherited.default_acl,
         uid: creator.uid,
-        gid,
+        gid: inherited.gid,
         nlink: if kind == FileKind::Directory { 2 } else { 1 },
         atime_ns: now,
         mtime_ns: now,
@@ -325,6 +332,7 @@ pub(crate) fn make(
         },
         _ => inode,
     };
+
     match kind {
         FileKind::Directory => batch.meta.directories += 1,
         _ => batch.meta.files += 1,

@@ -2,6 +2,8 @@
 
 use cairn_proto::acl::Acl;
 use cairn_proto::fs::{Cred, FileKind};
+use cairn_proto::inode_rules::in_group;
+pub(crate) use cairn_proto::inode_rules::{SETGID, SETUID};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, Result, path};
 
@@ -12,17 +14,8 @@ pub(crate) const WRITE: u32 = 2;
 /// Search permission of a directory.
 pub(crate) const SEARCH: u32 = 1;
 
-/// The set-group-id bit.
-pub(crate) const SETGID: u32 = 0o2000;
-/// The set-user-id bit.
-pub(crate) const SETUID: u32 = 0o4000;
 /// The sticky bit.
 pub(crate) const STICKY: u32 = 0o1000;
-const GROUP_EXECUTE: u32 = 0o010;
-
-pub(crate) fn in_group(cred: &Cred, gid: u32) -> bool {
-    cred.gid == gid || cred.groups.contains(&gid)
-}
 
 /// Returns an error unless `cred` has all permissions in `wanted`.
 pub(crate) fn require(cred: &Cred, inode: &Inode, wanted: u32, what: &str) -> Result<()> {
@@ -90,20 +83,4 @@ pub(crate) fn require_remove(cred: &Cred, directory: &Inode, victim: &Inode) -> 
         return Err(ErrorCode::NotPermitted.because("the directory is sticky"));
     }
     Ok(())
-}
-
-/// Returns mode bits and group of an inode created in `parent`. A set-group-id directory passes its group on,
-/// but a user outside of that group cannot create a program that runs with it.
-pub(crate) fn inherit(cred: &Cred, parent: &Inode, kind: FileKind, mode: u32, gid: u32) -> (u32, u32) {
-    let mode = mode & 0o7777;
-    if parent.mode & SETGID == 0 {
-        return (mode, gid);
-    }
-    let runs_as_group = mode & (SETGID | GROUP_EXECUTE) == SETGID | GROUP_EXECUTE;
-    let mode = match kind {
-        FileKind::Directory => mode | SETGID,
-        _ if runs_as_group && cred.uid != 0 && !in_group(cred, parent.gid) => mode & !SETGID,
-        _ => mode,
-    };
-    (mode, parent.gid)
 }

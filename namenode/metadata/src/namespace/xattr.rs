@@ -2,10 +2,11 @@
 
 use std::ops::ControlFlow;
 
-use cairn_proto::fs::{Cred, FileKind, RemoveXattr, SetXattr, XattrMode, outcome};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, MAX_NAME, MAX_XATTR_VALUE};
+use cairn_proto::fs::{Cred, FileKind, RemoveXattr, SetXattr, outcome};
+use cairn_proto::inode_rules::{can_have_xattr, check_xattr_mode, check_xattr_name, no_attribute};
+use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, MAX_XATTR_VALUE};
 use cairn_proto::trash::OPT_OUT_XATTR;
-use cairn_proto::{ErrorCode, Result, path};
+use cairn_proto::{ErrorCode, path};
 
 use crate::error::{ApplyResult, NOTHING};
 use crate::key;
@@ -32,20 +33,14 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetXattr) -> ApplyRe
     if request.value.len() > MAX_XATTR_VALUE {
         return Err(ErrorCode::TooLarge.because(format!("a value of {} bytes", request.value.len())).into());
     }
+
     let at = key::named(found.id, &request.name);
-    let present = batch.get(Table::Xattr, &at)?.is_some();
-    match request.mode() {
-        XattrMode::Create if present => {
-            return Err(ErrorCode::Exists.because(path::shown(&request.name)).into());
-        }
-        XattrMode::Replace if !present => {
-            return Err(ErrorCode::NoAttribute.because(path::shown(&request.name)).into());
-        }
-        _ => {}
-    }
-    if !present && names(batch, found.id)?.len() >= MAX_ATTRIBUTES {
+    let old_value = batch.get(Table::Xattr, &at)?;
+    check_xattr_mode(request, old_value.as_deref())?;
+    if old_value.is_none() && names(batch, found.id)?.len() >= MAX_ATTRIBUTES {
         return Err(ErrorCode::NoSpace.because("the inode has too many attributes").into());
     }
+
     batch.set(Table::Xattr, &at, request.value.to_vec());
     mark(batch, found);
     Ok(NOTHING)
@@ -58,7 +53,7 @@ pub(crate) fn remove(batch: &mut Batch, cred: &Cred, request: &RemoveXattr) -> A
     }
     let at = key::named(found.id, &request.name);
     if batch.get(Table::Xattr, &at)?.is_none() {
-        return Err(ErrorCode::NoAttribute.because(path::shown(&request.name)).into());
+        return Err(no_attribute(&request.name).into());
     }
     batch.remove(Table::Xattr, &at);
     mark(batch, found);
@@ -95,7 +90,7 @@ fn mark(batch: &mut Batch, mut found: InodeRef) {
 }
 
 fn writable(batch: &Batch, cred: &Cred, found: InodeRef, name: &[u8]) -> ApplyResult<InodeRef> {
-    check_name(name)?;
+    check_xattr_name(name)?;
     if name == system_dirs::UPLOAD_RECORD && found.inode.kind() == FileKind::Directory {
         system_dirs::check_addition(batch, found.id)?;
     }
@@ -105,12 +100,12 @@ fn writable(batch: &Batch, cred: &Cred, found: InodeRef, name: &[u8]) -> ApplyRe
         require_owner(cred, &found.inode)?;
     }
 
-    // User attributes exist only on files and directories, as on Linux. Trusted ones belong to root, others
-    // to the owner.
+    if !can_have_xattr(found.inode.kind(), name) {
+        return Err(ErrorCode::NotPermitted.because(path::shown(name)).into());
+    }
+
+    // User attributes belong to those who may write, trusted ones to root, and others to the owner.
     if name.starts_with(b"user.") {
-        if !matches!(found.inode.kind(), FileKind::File | FileKind::Directory) {
-            return Err(ErrorCode::NotPermitted.because(path::shown(name)).into());
-        }
         require_at(cred, &found.inode, WRITE, name)?;
     } else if name.starts_with(b"trusted.") && cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because(path::shown(name)).into());
@@ -120,30 +115,13 @@ fn writable(batch: &Batch, cred: &Cred, found: InodeRef, name: &[u8]) -> ApplyRe
     Ok(found)
 }
 
-/// Checks an attribute's name: a namespace, a dot, and something after it.
-pub(crate) fn check_name(name: &[u8]) -> Result<()> {
-    if name.len() > MAX_NAME {
-        return Err(ErrorCode::NameTooLong.because(path::shown(name)));
-    }
-    let spaces = [&b"user."[..], b"trusted.", b"security.", b"system."];
-    if name.contains(&0) || !spaces.iter().any(|space| name.starts_with(space) && name.len() > space.len()) {
-        let detail = format!("{}: names are user.*, trusted.*, security.* or system.*", path::shown(name));
-        return Err(ErrorCode::NotSupported.because(detail));
-    }
-    Ok(())
-}
-
 /// Whether a user may know of an attribute: trusted ones exist only for root, as on Linux.
 pub(crate) fn is_visible(cred: &Cred, name: &[u8]) -> bool {
     cred.uid == 0 || !name.starts_with(b"trusted.")
 }
 
 /// Returns the value of an inode's attribute.
-pub(crate) fn value(
-    view: &dyn View,
-    found: &InodeRef,
-    name: &[u8],
-) -> std::result::Result<Option<Vec<u8>>, StoreError> {
+pub(crate) fn value(view: &dyn View, found: &InodeRef, name: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     match List::named(name) {
         Some(list) => Ok(list.of(&found.inode)),
         None => view.get(Table::Xattr, &key::named(found.id, name)),
@@ -151,7 +129,7 @@ pub(crate) fn value(
 }
 
 /// Returns the names of all attributes of an inode, its access control lists first.
-pub(crate) fn all_names(view: &dyn View, found: &InodeRef) -> std::result::Result<Vec<Vec<u8>>, StoreError> {
+pub(crate) fn all_names(view: &dyn View, found: &InodeRef) -> Result<Vec<Vec<u8>>, StoreError> {
     let lists = List::ALL.into_iter().filter(|list| list.of(&found.inode).is_some());
     let mut all: Vec<Vec<u8>> = lists.map(|list| list.name().to_vec()).collect();
     all.extend(names(view, found.id)?);
@@ -159,7 +137,7 @@ pub(crate) fn all_names(view: &dyn View, found: &InodeRef) -> std::result::Resul
 }
 
 /// Returns the names of the attributes in the table, in byte order.
-fn names(view: &dyn View, id: u64) -> std::result::Result<Vec<Vec<u8>>, StoreError> {
+fn names(view: &dyn View, id: u64) -> Result<Vec<Vec<u8>>, StoreError> {
     let mut found = Vec::new();
     view.scan(Table::Xattr, &key::one(id), &key::after(id), &mut |at, _| {
         found.push(at[8..].to_vec());

@@ -9,6 +9,7 @@ use cairn_proto::fs::{
     Attr, CallStatus, ClusterStatus, Cred, DirectoryEntry, FileKind, FsStats, GetLayout, GetXattr, Layout,
     ListDirectory, ListInodes, Listing, NodeRef, OpenFile, Query, UserLimitList, XattrNames, answer,
 };
+use cairn_proto::inode_rules::check_xattr_name;
 use cairn_proto::limits::{MAX_LAYOUT_PAGE, MAX_LIST_PAGE};
 use cairn_proto::store::Dentry;
 use cairn_proto::{ErrorCode, path};
@@ -120,7 +121,7 @@ fn read_link(view: &dyn View, cred: &Cred, at: &Option<NodeRef>) -> ApplyResult<
 }
 
 fn get_xattr(view: &dyn View, cred: &Cred, request: &GetXattr) -> ApplyResult<answer::Result> {
-    xattr::check_name(&request.name)?;
+    check_xattr_name(&request.name)?;
     let found = resolve(view, cred, &request.at, false)?;
     if request.name.starts_with(b"user.") {
         require_at(cred, &found.inode, READ, &request.name)?;

@@ -4,6 +4,7 @@ use cairn_proto::fs::{
     AccessWithXattr, AttrWithXattr, Cred, EntryExtras, FileKind, ListWithXattr, ListedXattr, Listing,
     ListingWithXattr, answer,
 };
+use cairn_proto::inode_rules::check_xattr_name;
 use cairn_proto::{ErrorCode, Result};
 use prost::Message;
 
@@ -23,7 +24,7 @@ const MAX_VALUES_BYTES: usize = 1 << 20;
 
 /// Answers like `Access`.
 pub(super) fn access(view: &dyn View, cred: &Cred, request: &AccessWithXattr) -> ApplyResult<answer::Result> {
-    xattr::check_name(&request.name)?;
+    check_xattr_name(&request.name)?;
     let access = request.access.as_ref().ok_or_else(|| missing("access"))?;
     let found = resolve(view, cred, &access.at, access.follow)?;
     require(cred, &found.inode, access.mask & 0o7, "the mode or ACL does not allow this access")?;
@@ -91,7 +92,7 @@ pub(super) fn missing(what: &str) -> cairn_proto::Error {
 
 /// Checks the name of the attribute that a listing is to have.
 pub(super) fn check_name(request: &ListWithXattr) -> Result<()> {
-    xattr::check_name(&request.name)
+    check_xattr_name(&request.name)
 }
 
 /// Returns the value of an attribute, if the inode has it and the user may read it.

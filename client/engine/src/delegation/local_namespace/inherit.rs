@@ -1,10 +1,10 @@
 //! What a new inode gets from its directory: the group, access control lists, and the quota.
 
 use bytes::Bytes;
-use cairn_proto::acl::Acl;
-use cairn_proto::fs::{Attr, FileKind};
+use cairn_proto::fs::{Attr, Cred};
+use cairn_proto::inode_rules::{self, NewInode, Parent};
 
-use super::{LocalNamespace, SETGID};
+use super::LocalNamespace;
 
 /// The encoded access control lists of an inode; empty: it has no such list.
 #[derive(Clone, Debug, Default)]
@@ -22,25 +22,16 @@ impl Lists {
 impl LocalNamespace {
     /// Gives the attributes of a new inode their group and mode, and returns its lists. A default list replaces the umask.
     pub(super) fn inherit(&self, directory: u64, new: &mut Attr, umask: u32) -> Lists {
-        let is_directory = new.kind() == FileKind::Directory;
-        if let Some(parent) =
-            self.node(directory).map(|node| node.attr()).filter(|attr| attr.mode & SETGID != 0)
-        {
-            new.gid = parent.gid;
-            new.mode |= if is_directory { SETGID } else { 0 };
-        }
-        if new.kind() == FileKind::Symlink {
-            return Lists::default();
-        }
-        let default = self.default_list(directory);
-        let Ok(Some(mut list)) = Acl::decode(&default) else {
-            new.mode &= !(umask & 0o777);
-            return Lists::default();
-        };
-        list.restrict(new.mode);
-        new.mode = new.mode & !0o777 | list.mode_bits();
-        let access = if list.is_minimal() { Bytes::new() } else { list.encode().into() };
-        let lists = Lists { access, default: if is_directory { default } else { Bytes::new() } };
+        let above = self.node(directory).map(|node| node.attr()).unwrap_or_default();
+        let parent = Parent { mode: above.mode, gid: above.gid, default_acl: &self.default_list(directory) };
+
+        // An operation is local only if it has the same effect as for root.
+        let asked = NewInode { kind: new.kind(), mode: new.mode, gid: new.gid, umask };
+        let inherited = inode_rules::inherit(&Cred::root(), parent, asked);
+
+        let lists = Lists { access: inherited.access_acl, default: inherited.default_acl };
+        new.mode = inherited.mode;
+        new.gid = inherited.gid;
         new.acl = lists.bytes() > 0;
         lists
     }

@@ -2,7 +2,7 @@
 //! was fetched then. [`partial`] has the exception.
 //!
 //! Pure: every change gets its time as a parameter, and has the same effect and the same errors as later at
-//! the namenode (`namenode/metadata/src/namespace/`).
+//! the namenode (`namenode/metadata/src/namespace/`). Both call [`cairn_proto::inode_rules`].
 
 mod existing;
 mod inherit;
@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::fs::{Attr, DirectoryEntry, FileKind, Listing, RenameMode, SetAttr};
+use cairn_proto::inode_rules::{mode_after_chown, new_atime, new_mtime};
 use cairn_proto::{Error, ErrorCode, Result, path};
 
 use crate::metadata_cache::inode_table::{Authority, Grant, InodeTable};
@@ -24,9 +25,6 @@ pub(crate) use existing::{ExistingDirectory, Terms};
 pub(crate) use inherit::Lists;
 use partial::OldNames;
 use xattrs::Xattrs;
-
-pub(super) const SETUID: u32 = 0o4000;
-pub(super) const SETGID: u32 = 0o2000;
 
 /// A directory and a name in it.
 pub(crate) type Place = (u64, Bytes);
@@ -402,20 +400,15 @@ fn change_attr(attr: &mut Attr, ask: &SetAttr, now: i64) {
     if ask.uid.is_some() || ask.gid.is_some() {
         attr.uid = ask.uid.unwrap_or(attr.uid);
         attr.gid = ask.gid.unwrap_or(attr.gid);
-        if attr.kind() != FileKind::Directory {
-            attr.mode &= !SETUID;
-            if attr.mode & 0o010 != 0 {
-                attr.mode &= !SETGID;
-            }
-        }
+        attr.mode = mode_after_chown(attr.kind(), attr.mode);
     }
     if let Some(mode) = ask.mode {
         attr.mode = mode & 0o7777;
     }
-    if let Some(time) = ask.atime_ns.or(ask.atime_now.then_some(now)) {
+    if let Some(time) = new_atime(ask, now) {
         attr.atime_ns = time;
     }
-    if let Some(time) = ask.mtime_ns.or(ask.mtime_now.then_some(now)) {
+    if let Some(time) = new_mtime(ask, now) {
         attr.mtime_ns = time;
     }
 }

@@ -9,11 +9,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cairn_proto::acl::{ACCESS, Acl, DEFAULT, is_list};
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{FileKind, RemoveXattr, SetAttr, SetXattr, XattrMode};
-use cairn_proto::limits::MAX_NAME;
-use cairn_proto::{Error, ErrorCode, Result, path};
+use cairn_proto::fs::{FileKind, RemoveXattr, SetAttr, SetXattr};
+use cairn_proto::inode_rules::{
+    SETGID, acl_after_chmod, can_have_xattr, check_xattr_mode, check_xattr_name, mode_with_acl, no_attribute,
+    stored_access_acl,
+};
+use cairn_proto::{ErrorCode, Result};
 
-use super::{Lists, LocalError, LocalNamespace, SETGID};
+use super::{Lists, LocalError, LocalNamespace};
 use crate::types::messages::by_number;
 
 /// Maximum length of an attribute that is kept here, with its name, in bytes.
@@ -105,7 +108,7 @@ impl LocalNamespace {
             return Err(ErrorCode::NotSupported.because("a symbolic link").into());
         }
         let kept = if ask.drop_setgid { node.attr().mode & !SETGID } else { node.attr().mode };
-        let mode = kept & !0o777 | list.mode_bits();
+        let mode = mode_with_acl(kept, list);
         let is_extended = !list.is_minimal();
         let op = match is_extended || node.attr().acl {
             // Namenodes of any version accept a delegated change of a mode.
@@ -115,8 +118,7 @@ impl LocalNamespace {
         };
         node.change(now, |attr| (attr.mode, attr.acl) = (mode, is_extended || has_default));
         if !matches!(op, Op::SetAttr(_)) {
-            let list = if is_extended { list.encode().into() } else { Bytes::new() };
-            self.update_xattrs(inode, |xattrs| xattrs.lists.access = list);
+            self.update_xattrs(inode, |xattrs| xattrs.lists.access = stored_access_acl(list));
         }
         Ok(op)
     }
@@ -130,8 +132,8 @@ impl LocalNamespace {
     ) -> Result<Op, LocalError> {
         let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         let known = node.xattrs.as_deref();
-        let present = known.is_some_and(|xattrs| xattrs.values.contains_key(&ask.name));
-        let is_full = !present && known.is_some_and(|xattrs| xattrs.values.len() >= MAX_VALUES);
+        let old_value = known.and_then(|xattrs| xattrs.values.get(&ask.name));
+        let is_full = old_value.is_none() && known.is_some_and(|xattrs| xattrs.values.len() >= MAX_VALUES);
         let length = ask.name.len() + ask.value.len();
         if !as_delegated_ops
             || known.is_some_and(|xattrs| xattrs.incomplete)
@@ -142,13 +144,8 @@ impl LocalNamespace {
         {
             return Err(LocalError::NotLocal);
         }
-        match ask.mode() {
-            XattrMode::Create if present => {
-                return Err(ErrorCode::Exists.because(path::shown(&ask.name)).into());
-            }
-            XattrMode::Replace if !present => return Err(no_attribute(&ask.name).into()),
-            _ => {}
-        }
+        check_xattr_mode(ask, old_value.map(|value| &value[..]))?;
+
         node.touch(now);
         self.update_xattrs(inode, |xattrs| _ = xattrs.values.insert(ask.name.clone(), ask.value.clone()));
         Ok(Op::SetXattr(ask.clone()))
@@ -195,9 +192,8 @@ impl LocalNamespace {
     pub(super) fn update_acl_mode(&mut self, inode: u64, mode: u32) {
         let list =
             self.nodes.get(&inode).and_then(|node| node.xattrs.as_deref()).map(|xattrs| &xattrs.lists.access);
-        if let Some(Ok(Some(mut list))) = list.map(|list| Acl::decode(list)) {
-            list.follow_mode(mode);
-            self.update_xattrs(inode, |xattrs| xattrs.lists.access = list.encode().into());
+        if let Some(list) = list.and_then(|list| acl_after_chmod(list, mode)) {
+            self.update_xattrs(inode, |xattrs| xattrs.lists.access = list);
         }
     }
 
@@ -243,16 +239,10 @@ impl LocalNamespace {
     }
 }
 
-fn no_attribute(name: &[u8]) -> Error {
-    ErrorCode::NoAttribute.because(path::shown(name))
-}
-
 /// Returns whether an inode may certainly have such an attribute. For others, the namenode returns the error.
 fn may_have(kind: FileKind, name: &[u8]) -> bool {
-    let has_place = |space: &[u8]| name.starts_with(space) && name.len() > space.len();
-    let plain = matches!(kind, FileKind::File | FileKind::Directory);
-    name.len() <= MAX_NAME
-        && !name.contains(&0)
+    check_xattr_name(name).is_ok()
+        && can_have_xattr(kind, name)
+        && !name.starts_with(b"system.")
         && !cairn_proto::credentials::is_protected(name)
-        && (has_place(b"user.") && plain || has_place(b"trusted.") || has_place(b"security."))
 }
