@@ -1,28 +1,25 @@
-//! An HTTP server for clients of any kind: its connections, their limit, and what ends them.
+//! The HTTP port of a gateway, for clients of any kind: its settings for the shared [`server`], and what ends a connection.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_host::connection_limit::{ConnectionGuard, ConnectionLimiter, Limited};
+use cairn_host::connection_limit::Limited;
 use cairn_host::log_rate_limit::LogRateLimit;
 use cairn_host::net::Stream;
-use cairn_ops::accept;
+use cairn_ops::http::server::{self, AfterResponse, Connection, ConnectionHandler, HeaderCase};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Incoming};
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 
 use crate::permit::Permit;
 use crate::process::UnderWay;
@@ -72,25 +69,18 @@ pub struct HttpSettings {
 
 /// Serves connections for as long as the future is polled.
 pub async fn serve<S: HttpService>(listener: TcpListener, settings: HttpSettings, service: Arc<S>) {
-    let limiter = Arc::new(ConnectionLimiter::new(settings.max_connections));
-    let mut connections = JoinSet::new();
-    loop {
-        let (stream, client) = accept(&listener, &mut connections).await;
-        let Some(guard) = limiter.admit(ConnectionState::new()) else {
-            tracing::warn!(%client, "too many busy HTTP connections; closing one");
-            continue;
-        };
-        // Without these, a slow or vanished client only costs more memory for longer.
-        _ = stream.set_nodelay(true);
-        _ = SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_TIMEOUT));
-        connections.spawn(serve_connection(
-            Arc::clone(&service),
-            stream,
-            guard,
-            client.ip(),
-            settings.clone(),
-        ));
-    }
+    let HttpSettings { max_connections, title_case_headers, certificate } = settings;
+    let settings = server::Settings {
+        max_connections,
+        head_timeout: HEAD_TIMEOUT,
+        head_bytes: Some(HEAD_BYTES),
+        max_headers: MAX_HEADERS,
+        buffer_bytes: BUFFER_BYTES,
+        after_response: AfterResponse::KeepAlive,
+        header_case: if title_case_headers { HeaderCase::Title } else { HeaderCase::Lower },
+    };
+
+    server::serve(listener, settings, GatewayPort { service, certificate }).await;
 }
 
 /// Reads the rest of a body that nobody wants, in the background: a client that sends it may not read the response before.
@@ -120,46 +110,63 @@ async fn secured(
     None
 }
 
-/// Serves requests one after the other until either side closes the connection.
-async fn serve_connection<S: HttpService>(
+/// The port of a gateway.
+struct GatewayPort<S> {
     service: Arc<S>,
-    stream: TcpStream,
-    guard: ConnectionGuard<ConnectionState>,
-    client: IpAddr,
-    settings: HttpSettings,
-) {
-    let _counted = service.open_connections().begin();
-    let state = guard.state();
-    let Ok(enforcing) = state.permit.enforce(&stream) else { return };
-    let stream = tokio::select! {
-        secured = secured(stream, settings.certificate.as_ref(), client) => secured,
-        () = state.closed.notified() => None,
-    };
-    let Some(stream) = stream else { return };
-    let answer = service_fn(|mut request: Request<Incoming>| {
-        request.extensions_mut().insert(state.permit.clone());
-        let (service, busy) = (Arc::clone(&service), Busy::new(state));
-        async move {
-            let response = service.respond(request, client).await;
-            Ok::<_, Infallible>(response.map(|body| guarded(body, busy)))
-        }
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .max_header_size(HEAD_BYTES)
-        .max_headers(MAX_HEADERS)
-        .max_buf_size(BUFFER_BYTES)
-        .title_case_headers(settings.title_case_headers)
-        .serve_connection(TokioIo::new(stream), answer);
-    tokio::select! {
-        ended = connection => {
-            if let Err(error) = ended {
-                tracing::debug!(%client, %error, "HTTP connection closed");
+    certificate: Option<ServerCertificate>,
+}
+
+impl<S: HttpService> ConnectionHandler for GatewayPort<S> {
+    type State = ConnectionState;
+
+    fn new_state(&self) -> ConnectionState {
+        ConnectionState::new()
+    }
+
+    fn refused(&self, client: SocketAddr) {
+        tracing::warn!(%client, "too many busy HTTP connections; closing one");
+    }
+
+    /// Serves requests one after the other until either side closes the connection.
+    async fn serve(self: Arc<Self>, connection: Connection<ConnectionState>) {
+        let Connection { stream, client, guard, settings } = connection;
+        let _counted = self.service.open_connections().begin();
+        let client = client.ip();
+        let state = guard.state();
+
+        // Without these, a slow or vanished client only costs more memory for longer.
+        _ = stream.set_nodelay(true);
+        _ = SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_TIMEOUT));
+
+        // The permit needs the bare socket, which TLS hides.
+        let Ok(enforcing) = state.permit.enforce(&stream) else { return };
+        let stream = tokio::select! {
+            secured = secured(stream, self.certificate.as_ref(), client) => secured,
+            () = state.closed.notified() => None,
+        };
+        let Some(stream) = stream else { return };
+
+        // A connection is busy, and so does not make room, until the body of its response has been sent.
+        let answer = service_fn(|mut request: Request<Incoming>| {
+            request.extensions_mut().insert(state.permit.clone());
+            let service = Arc::clone(&self.service);
+            let busy = Busy::new(state);
+            async move {
+                let response = service.respond(request, client).await;
+                Ok::<_, Infallible>(response.map(|body| guarded(body, busy)))
             }
+        });
+
+        let requests = server::serve_requests(stream, &settings, answer);
+        tokio::select! {
+            ended = requests => {
+                if let Err(error) = ended {
+                    tracing::debug!(%client, %error, "HTTP connection closed");
+                }
+            }
+            () = state.closed.notified() => {}
+            never = enforcing => match never {},
         }
-        () = state.closed.notified() => {}
-        never = enforcing => match never {},
     }
 }
 
@@ -232,6 +239,7 @@ pub fn guarded<B: Body + Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    use cairn_host::connection_limit::ConnectionLimiter;
     use http_body_util::Empty;
 
     use super::*;

@@ -5,17 +5,19 @@
 //! response, and streams of events (`connection_limit`). A request whose `Host` is not an address or a name
 //! of this machine is rejected (`allowed_hosts`), so that a foreign web page cannot read the cluster through
 //! the browser of a user who can reach it.
+//!
+//! The gateways run the same [`server`] with other settings.
 
 mod allowed_hosts;
 mod connection_limit;
 mod response;
+pub mod server;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_host::connection_limit::{ConnectionGuard, ConnectionLimiter};
 use cairn_host::net::Stream;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::tls::right::Right;
@@ -23,16 +25,15 @@ use cairn_host::tls::{Tls, accept_http};
 use futures::future::BoxFuture;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 
 use crate::metrics::{self, MetricsSource};
 pub use allowed_hosts::AllowedHosts;
 use connection_limit::{ConnectionInfo, MAX_CONNECTIONS};
 pub use response::{HttpResponse, SseSender};
+use server::{AfterResponse, Connection, ConnectionHandler, HeaderCase, Settings};
 
 /// Timeout for the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,6 +41,17 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_BYTES: usize = 16 << 10;
 /// Maximum number of header lines in a request.
 const MAX_HEADERS: usize = 64;
+/// Settings of a status port.
+const SETTINGS: Settings = Settings {
+    max_connections: MAX_CONNECTIONS,
+    head_timeout: HEAD_TIMEOUT,
+    head_bytes: None,
+    max_headers: MAX_HEADERS,
+    // Requests have no content, so the buffer is the limit of a head.
+    buffer_bytes: HEAD_BYTES,
+    after_response: AfterResponse::Close,
+    header_case: HeaderCase::Lower,
+};
 /// Header that a POST needs, against cross-site request forgery. A form cannot set it, and a script of another origin needs a
 /// CORS preflight, which always fails here.
 const ACTION_HEADER: &str = "x-cairn-action";
@@ -114,57 +126,53 @@ pub fn start(
         let failed = |error: std::io::Error| format!("cannot listen for HTTP on {address}: {error}");
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let task = cairn_host::spawn(serve(listener, names, tls, role)).abort_handle();
+
+        let port = StatusPort { names, tls, role };
+        let task = cairn_host::spawn(server::serve(listener, SETTINGS, port)).abort_handle();
         tracing::info!(%address, "HTTP ready");
         Ok(ServerHandle { address, task })
     })
 }
 
-/// Serves for as long as the future is polled; every connection ends when it is dropped.
-async fn serve(listener: TcpListener, names: AllowedHosts, tls: Option<Tls>, role: Arc<dyn StatusSource>) {
-    let limiter = Arc::new(ConnectionLimiter::new(MAX_CONNECTIONS));
-    let names = Arc::new(names);
-    let mut connections = JoinSet::new();
-    loop {
-        let (stream, _) = crate::accept(&listener, &mut connections).await;
-        // When all connections have sent requests, a new one is closed, and its client may retry.
-        let Some(guard) = limiter.admit(ConnectionInfo::new()) else { continue };
-        let (stream, caller) = match &tls {
+/// The port at which a role shows its status.
+struct StatusPort {
+    names: AllowedHosts,
+    tls: Option<Tls>,
+    role: Arc<dyn StatusSource>,
+}
+
+impl ConnectionHandler for StatusPort {
+    type State = ConnectionInfo;
+
+    fn new_state(&self) -> ConnectionInfo {
+        ConnectionInfo::new()
+    }
+
+    async fn serve(self: Arc<Self>, connection: Connection<ConnectionInfo>) {
+        let Connection { stream, guard, settings, .. } = connection;
+        let state = guard.state();
+
+        // The first read makes the handshake, so the timeout for the head covers it.
+        let (stream, caller) = match &self.tls {
             Some(tls) => accept_http(tls, Box::new(stream)),
             None => (Box::new(stream) as Stream, PeerIdentity::Unchecked),
         };
-        connections.spawn(serve_connection(stream, caller, guard, names.clone(), role.clone()));
-    }
-}
 
-async fn serve_connection(
-    stream: Stream,
-    caller: PeerIdentity,
-    guard: ConnectionGuard<ConnectionInfo>,
-    names: Arc<AllowedHosts>,
-    role: Arc<dyn StatusSource>,
-) {
-    let state = guard.state();
-    let service = service_fn(|request: Request<Incoming>| {
-        let (names, role, state, caller) = (names.clone(), role.clone(), state.clone(), caller.clone());
-        async move {
-            state.set_requested();
-            let is_head = request.method() == Method::HEAD;
-            let response = respond(request, &names, &caller, role).await;
-            Ok::<_, Infallible>(response.into_response(is_head, state))
+        let service = service_fn(|request: Request<Incoming>| {
+            let (port, state, caller) = (self.clone(), state.clone(), caller.clone());
+            async move {
+                state.set_requested();
+                let is_head = request.method() == Method::HEAD;
+                let response = respond(request, &port.names, &caller, port.role.clone()).await;
+                Ok::<_, Infallible>(response.into_response(is_head, state))
+            }
+        });
+
+        tokio::select! {
+            // Any error here is the client's.
+            _ = server::serve_requests(stream, &settings, service) => {}
+            () = state.wait_for_close() => {}
         }
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .keep_alive(false)
-        .max_buf_size(HEAD_BYTES)
-        .max_headers(MAX_HEADERS)
-        .serve_connection(TokioIo::new(stream), service);
-    tokio::select! {
-        // Any error here is the client's.
-        _ = connection => {}
-        () = state.wait_for_close() => {}
     }
 }
 
