@@ -38,7 +38,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use self::fake_datanode::{FakeDatanode, digest, up};
-use super::{ReplicationManager, Settings, datanode_stream};
+use super::round::leader_state::LeaderState;
+use super::service::shared::Propose;
+use super::service::{datanode_stream, status};
+use super::{ReplicationManager, Settings};
 use crate::fatal::FatalSignal;
 
 const LENGTH: u64 = 1000;
@@ -92,7 +95,7 @@ impl TestLeader {
     async fn new(settings: Settings) -> TestLeader {
         let store = Arc::new(MemoryStore::default());
         let log = store.clone();
-        let propose: super::Propose = Arc::new(move |command| {
+        let propose: Propose = Arc::new(move |command| {
             let log = log.clone();
             Box::pin(async move { Ok(apply_one(&log, command)) })
         });
@@ -157,7 +160,7 @@ impl TestLeader {
     }
 
     fn live(&self) -> usize {
-        let count = |leader: &mut super::LeaderState, _| leader.replicas.registry.live() as usize;
+        let count = |leader: &mut LeaderState, _| leader.replicas.registry.live() as usize;
         self.replication.0.with(None, count).unwrap_or(0)
     }
 
@@ -354,7 +357,7 @@ async fn a_loss_that_is_reported_while_a_proposal_waits_is_not_forgotten() {
         .until(
             "sealed, and its last proposal settled, which would end the one that is held here",
             |cluster| {
-                let idle = |leader: &mut super::LeaderState, _| {
+                let idle = |leader: &mut LeaderState, _| {
                     leader.replicas.proposals.pending.is_empty()
                         && leader.replicas.proposals.answered.is_empty()
                 };
@@ -362,14 +365,14 @@ async fn a_loss_that_is_reported_while_a_proposal_waits_is_not_forgotten() {
             },
         )
         .await;
-    let hold = |leader: &mut super::LeaderState, _| leader.replicas.proposals.pending.insert((chunk, 2));
+    let hold = |leader: &mut LeaderState, _| leader.replicas.proposals.pending.insert((chunk, 2));
     assert!(cluster.replication.0.with(None, hold).unwrap());
     drop(fakes.remove(1));
     cluster.disk(2).lock().clear();
     fakes.push(cluster.start(2).await.unwrap());
     cluster
         .until("its inventory was looked at", |cluster| {
-            let seen = |leader: &mut super::LeaderState, _| {
+            let seen = |leader: &mut LeaderState, _| {
                 // The check may have been answered already.
                 leader.replicas.registry.datanodes[&2].checks.contains_key(&chunk)
                     || leader.replicas.bad.contains_key(&(chunk, 2))
@@ -380,9 +383,7 @@ async fn a_loss_that_is_reported_while_a_proposal_waits_is_not_forgotten() {
     cluster
         .replication
         .0
-        .with(None, |leader: &mut super::LeaderState, _| {
-            leader.replicas.proposals.pending.remove(&(chunk, 2))
-        })
+        .with(None, |leader: &mut LeaderState, _| leader.replicas.proposals.pending.remove(&(chunk, 2)))
         .unwrap();
     cluster.until("filled", |cluster| cluster.is_tidy(chunk, &[1, 2, 3])).await;
 }
@@ -473,7 +474,7 @@ async fn a_datanode_whose_address_another_has_taken_is_dead_at_once_to_any_leade
     let fresh = Register { uuid: "fresh".into(), ..register(1) };
     let _fresh = FakeDatanode::start(&cluster, 2, fresh).await.unwrap();
     let dead = |cluster: &TestLeader| {
-        let liveness = |leader: &mut super::LeaderState, _| leader.replicas.registry.liveness(1);
+        let liveness = |leader: &mut LeaderState, _| leader.replicas.registry.liveness(1);
         cluster.replication.0.with(None, liveness).unwrap() == Liveness::Dead
     };
     cluster.until("the old one is dead", dead).await;
@@ -508,7 +509,7 @@ async fn repair_status_is_incomplete_until_changed_nodes_are_scanned() {
     cluster.until("counted", |cluster| !cluster.repair().counting).await;
     let counting = cluster.replication.0.with(None, |leader, _| {
         leader.scans.node_changed(true);
-        super::status::repair(leader).counting
+        status::repair(leader).counting
     });
     assert_eq!(counting, Some(true));
     cluster.until("counted again", |cluster| !cluster.repair().counting).await;
@@ -532,7 +533,7 @@ async fn a_clone_is_refused_and_a_restart_behind_a_silent_stream_is_not() {
     let (cluster, fakes) = TestLeader::with_settings(1, patient).await;
     let is_reported = || {
         let has_duplicate =
-            |leader: &mut super::LeaderState, _| leader.replicas.registry.datanodes[&1].duplicate.is_some();
+            |leader: &mut LeaderState, _| leader.replicas.registry.datanodes[&1].duplicate.is_some();
         cluster.replication.0.with(None, has_duplicate).unwrap()
     };
     assert_eq!(cluster.start(1).await.err().map(|error| error.code), Some(ErrorCode::Exists));
@@ -554,7 +555,7 @@ async fn the_leader_probes_the_only_datanode() {
     let _only = FakeDatanode::start(&cluster, 1, request).await.unwrap();
 
     // Each look makes another probe due.
-    let is_unreachable = |leader: &mut super::LeaderState, now_ms: u64| {
+    let is_unreachable = |leader: &mut LeaderState, now_ms: u64| {
         leader.replicas.send_probes(now_ms * 1000);
         let failure = leader.replicas.registry.datanodes[&1].reachability.failure();
         failure.is_some_and(|cause| cause.contains("from the leader"))
@@ -574,7 +575,7 @@ async fn strangers_twins_and_the_unled_are_refused() {
     cluster
         .until("the first is gone", |cluster| {
             let stream =
-                |leader: &mut super::LeaderState, _| leader.replicas.registry.datanodes[&1].stream.is_none();
+                |leader: &mut LeaderState, _| leader.replicas.registry.datanodes[&1].stream.is_none();
             cluster.replication.0.with(None, stream).unwrap()
         })
         .await;

@@ -7,7 +7,7 @@ use cairn_proto::storage_class::StorageClass;
 
 use super::*;
 use crate::propose::own;
-use crate::replication::LeaderState;
+use crate::replication::round::leader_state::LeaderState;
 
 const SSD: StorageClass = StorageClass::SSD;
 const HDD: StorageClass = StorageClass::HDD;

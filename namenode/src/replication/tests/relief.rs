@@ -6,9 +6,9 @@ use cairn_proto::fs::FsStats;
 use cairn_proto::store::Meta;
 
 use super::*;
-use crate::replication::reading::ScannedRange;
-use crate::replication::scan::Purpose;
-use crate::replication::space_reclaim::SpaceReclaim;
+use crate::replication::scans::Purpose;
+use crate::replication::scans::reading::ScannedRange;
+use crate::replication::space::reclaim::SpaceReclaim;
 
 /// Settings that keep garbage for an hour, unless its space is needed.
 fn patient() -> Settings {

@@ -9,8 +9,8 @@ use prost::Message;
 
 use super::*;
 use crate::propose::own;
-use crate::replication::LeaderState;
-use crate::replication::registry::MAX_QUEUED_CHECKS;
+use crate::replication::datanodes::registry::MAX_QUEUED_CHECKS;
+use crate::replication::round::leader_state::LeaderState;
 
 const ALL: [u32; 4] = [1, 2, 3, 4];
 
