@@ -1,18 +1,27 @@
-//! The leader's management of datanodes and replicas.
+//! The leader's background work on datanodes and replicas: repair, freeing space, and moves.
 //!
-//! The planners of `cairn_planner` are pure; this module executes their plans. The reconcile loop
-//! ([`reconcile_loop`]) reads some chunk records ([`scan`], [`reading`]), evaluates them, and has each job order what
-//! follows (seal, copy, delete) or propose it to the log. Answers ([`order_results`]) lead to the next
-//! proposal, and every proposal to a new reading of its chunk. No operation is assumed to have succeeded.
-//! `docs/decisions/0003-planner-and-executor.md` says why.
+//! The planners of `cairn_planner` are pure; this module executes their plans. A *round* reads some chunk records, has each job
+//! evaluate them, and has the jobs send *orders* to datanodes (seal, copy, delete) or *proposals* to the log. The answer to an
+//! order leads to a proposal, and every proposal to a new reading of its chunk. No operation is assumed to have succeeded.
+//! `docs/decisions/0003-planner-and-executor.md` says why, and `docs/tour.md` follows a killed datanode.
 //!
-//! Each job keeps its own state ([`leader_state`]): [`repair`], [`purges`], [`compaction`], [`class_moves`], [`balancer`] and
-//! [`space_reclaim`]. All act on the datanodes through [`replicas`], which knows every pending operation and has the scheduler. To
-//! follow the repair of one chunk, read [`scan`], [`reconcile_loop`], [`repair`], [`replicas`] and
-//! [`order_results`].
+//! Each folder imports only those above it in this table:
+//!
+//! | folder | job |
+//! |---|---|
+//! | [`scans`] | chooses and reads the chunk records of a round |
+//! | [`datanodes`] | knows the datanodes, the faults of their replicas, and all pending orders and proposals |
+//! | [`repair`] | copies lost replicas, removes bad and surplus ones, and ends the write chains of dead writers |
+//! | [`space`] | purges garbage, compacts chunks, and forms stripes and restores their lost parts |
+//! | [`moves`] | moves healthy replicas to their storage class, or to emptier datanodes |
+//! | [`round`] | owns the state of all of these, runs them in order, and hands each its answers |
+//! | [`service`] | has the lock, the tasks, the datanodes' streams, and the calls of operators and clients |
 
 mod datanodes;
+#[cfg(test)]
+mod layers;
 mod moves;
+mod now;
 mod repair;
 mod round;
 mod scans;
@@ -24,6 +33,7 @@ mod tests;
 
 pub use self::repair::commit_recovery::Recovery;
 pub use self::repair::health_map::HealthCounts;
+pub use self::repair::recent_copies::FinishedCopy;
 pub use self::service::ReplicationManager;
-pub use self::service::observation::{ChunkTrouble, FinishedCopy};
+pub use self::service::observation::ChunkTrouble;
 pub use self::settings::Settings;

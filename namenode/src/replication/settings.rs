@@ -8,6 +8,7 @@ use cairn_metadata::{restore, settings};
 use cairn_planner::liveness::LivenessTimeouts;
 use cairn_planner::scheduler::Budget;
 use cairn_planner::space::Scarcity;
+use cairn_proto::limits::CHUNK_SIZE;
 use cairn_proto::store::Meta;
 use cairn_proto::trash::{MAX_NAMES_SETTING, MIN_AGE_SETTING};
 
@@ -174,6 +175,11 @@ impl Settings {
             dead_after_ms: millis(self.dead_after),
         }
     }
+}
+
+/// Returns the size of a full chunk in bytes, also before the cluster's record is read.
+pub fn chunk_size(meta: &Meta) -> u64 {
+    if meta.chunk_size == 0 { CHUNK_SIZE } else { meta.chunk_size }
 }
 
 pub fn millis(duration: Duration) -> u64 {

@@ -12,8 +12,6 @@ use cairn_proto::store::Chunk;
 
 use super::proposal::{Change, Proposal};
 use super::replicas::{BadReplicaCause, Replicas};
-use crate::replication::space::compaction::Compactor;
-use crate::replication::space::stripes::Stripes;
 
 /// Maximum number of replicas compared at once.
 const SLICE_REPLICAS: usize = 1024;
@@ -156,10 +154,19 @@ pub fn read(store: &dyn Store, node: u32, page: &Inventory, from: u64) -> Result
     Ok(part)
 }
 
+/// The chunks that jobs are still making. The records do not tell yet which replicas these should have.
+pub trait NewChunks {
+    /// Whether a job is making the chunk.
+    fn is_being_made(&self, chunk: u64) -> bool;
+
+    /// Whether it is, and its replica on `node` may be unfinished or unrecorded.
+    fn is_unfinished(&self, chunk: u64, node: u32) -> bool;
+}
+
 /// Acts on the result of a comparison. Returns false if more replicas are in doubt than can be queued.
 pub fn act(
     replicas: &mut Replicas,
-    (compactor, stripes): (&Compactor, &Stripes),
+    new_chunks: &impl NewChunks,
     node: u32,
     diff: InventoryDiff,
     now_ms: u64,
@@ -185,8 +192,7 @@ pub fn act(
     for action in diff.actions {
         let chunk = action.chunk();
         if let Action::Check { length, .. } = action
-            && !compactor.is_unrecorded(chunk, node)
-            && !stripes.is_computing(chunk)
+            && !new_chunks.is_unfinished(chunk, node)
         {
             is_queued &= replicas.queue_check(node, chunk, length, now_ms);
             continue;
@@ -196,7 +202,7 @@ pub fn act(
             is_complete = false;
             continue;
         }
-        if compactor.is_new_chunk(chunk) || stripes.is_computing(chunk) {
+        if new_chunks.is_being_made(chunk) {
             // Until the log records a gathered replica, it looks unneeded.
             is_complete = false;
             continue;

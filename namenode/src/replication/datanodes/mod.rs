@@ -1,4 +1,7 @@
 //! The datanodes, their replicas, and the orders and proposals that are pending about them.
+//!
+//! [`registry`] has what each datanode has reported, and decides whether it is alive. [`inventory`] compares its replicas with the
+//! records. Jobs act on replicas only through [`replicas::Replicas`], which has the [`orders`], the [`proposal`]s and the scheduler.
 
 pub mod checks;
 pub mod deletes;

@@ -228,6 +228,11 @@ impl Orders {
         self.pages
     }
 
+    /// Lists all pending orders.
+    pub fn all(&self) -> impl Iterator<Item = &PendingOrder> {
+        self.pending.values()
+    }
+
     /// Returns the target, the storage class and the bytes of each pending copy or relocation.
     pub fn promised(&self) -> impl Iterator<Item = (u32, StorageClass, u64)> + '_ {
         self.pending.values().filter_map(|order| match order.kind {

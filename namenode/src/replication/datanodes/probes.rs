@@ -1,15 +1,10 @@
 //! Has datanodes connect to each other's addresses. The leader tries that itself only if nobody else can: it needs no
 //! route to their ports.
 
-use std::io::{self, ErrorKind};
-use std::sync::Arc;
-
-use cairn_host::net::{FIRST_REPLY_TIMEOUT, dial};
-use cairn_proto::{Error, ErrorCode};
+use cairn_proto::Error;
 
 use super::orders::OrderKind;
 use super::replicas::Replicas;
-use crate::replication::service::shared::Shared;
 use crate::replication::settings::millis;
 
 /// Distance between the datanodes that probe in turn: neighbours by number often share a rack. A prime, so that all get a turn.
@@ -18,28 +13,6 @@ const STRIDE: usize = 104_729;
 const MAX_CAUSE: usize = 200;
 /// Stands for the leader as a prober; no datanode has this number.
 const LEADER: u32 = 0;
-
-/// Connects to a datanode in the background, if its probe was left to the leader.
-pub fn probe_from_leader(shared: &Arc<Shared>, generation: u64, target: u32) {
-    let due = shared.with(Some(generation), |leader, _| {
-        let entry = leader.replicas.registry.datanodes.get_mut(&target)?;
-        entry.reachability.take_leader_probe().then(|| entry.record.address.clone())
-    });
-    let Some(address) = due.flatten() else { return };
-
-    let shared = Arc::clone(shared);
-    cairn_host::spawn(async move {
-        let failure = match tokio::time::timeout(FIRST_REPLY_TIMEOUT, dial(&address)).await {
-            Ok(connected) => connected.err(),
-            Err(_) => Some(io::Error::from(ErrorKind::TimedOut)),
-        };
-        let error = failure
-            .map(|cause| ErrorCode::Unavailable.because(format!("{address}, from the leader: {cause}")));
-        shared.with(Some(generation), |leader, now_ms| {
-            leader.replicas.leader_probe_done(target, error, now_ms)
-        });
-    });
-}
 
 impl Replicas {
     /// Orders the probes that are due.
@@ -63,7 +36,7 @@ impl Replicas {
 
     /// The leader learns only that the port is open, so a cluster's only datanode goes on to check who answers there.
     /// Others do not: behind address translation, a datanode may be the only one that cannot reach itself.
-    fn leader_probe_done(&mut self, target: u32, error: Option<Error>, now_ms: u64) {
+    pub fn leader_probe_done(&mut self, target: u32, error: Option<Error>, now_ms: u64) {
         if error.is_none() && self.registry.datanodes.len() == 1 {
             self.send(target, 0, OrderKind::Probe { target }, 0, now_ms);
         } else {

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
 use super::inventory_calls::InventoryState;
+use crate::replication::now::Now;
 use crate::replication::settings::{Settings, millis};
 
 /// Maximum number of scrubs queued for one datanode.
@@ -200,6 +201,8 @@ pub struct DatanodeRegistry {
     pub inventory_delay_ms: u64,
     /// Storage classes that count as full although they report room, by (class, node).
     pub class_refusals: Backoff,
+    /// The id of the latest stream.
+    pub last_stream: u64,
 }
 
 impl DatanodeRegistry {
@@ -257,7 +260,7 @@ impl DatanodeRegistry {
     pub fn evaluate_liveness(
         &mut self,
         since_ms: u64,
-        (now_ms, now_ns): (u64, i64),
+        Now { ms: now_ms, ns: now_ns }: Now,
         settings: &Settings,
         reserved: &BTreeMap<u32, u64>,
     ) -> Vec<(u32, DatanodeChange)> {
@@ -500,10 +503,11 @@ mod tests {
             entry(4, 240 << 40, 850_000, AdminState::Normal),
             entry(5, 240 << 40, 0, AdminState::Decommissioning),
         ]);
-        registry.evaluate_liveness(0, (1000, 0), &settings, &BTreeMap::new());
+        registry.evaluate_liveness(0, Now { ms: 1000, ns: 0 }, &settings, &BTreeMap::new());
         assert!(registry.doubts_a_death(), "the fourth counts as there, and probably is not");
         for (second, awaited) in [(10, &[2, 3, 4][..]), (60, &[2, 3]), (101, &[3]), (900, &[])] {
-            let changed = registry.evaluate_liveness(0, (second * 1000, 0), &settings, &BTreeMap::new());
+            let changed =
+                registry.evaluate_liveness(0, Now { ms: second * 1000, ns: 0 }, &settings, &BTreeMap::new());
             assert!(
                 !changed.is_empty() && registry.nodes.values().all(|node| node.liveness == Liveness::Dead)
             );
@@ -523,7 +527,7 @@ mod tests {
         }
         for (reached, expected) in [(0, Liveness::Live), (2, Liveness::Dead), (1, Liveness::Live)] {
             registry.datanodes.entry(reached).and_modify(|entry| entry.reachability.succeeded(0));
-            registry.evaluate_liveness(0, (1, 0), &Settings::default(), &BTreeMap::new());
+            registry.evaluate_liveness(0, Now { ms: 1, ns: 0 }, &Settings::default(), &BTreeMap::new());
             assert_eq!((registry.liveness(1), registry.nodes[&1].is_awaited), (expected, false));
         }
     }
@@ -534,7 +538,7 @@ mod tests {
         let admin = AdminState::Maintenance.into();
         registry.load(vec![(1, Datanode { admin, until_ns: i64::MAX, ..Datanode::default() })]);
         let evaluate = |registry: &mut DatanodeRegistry| {
-            registry.evaluate_liveness(0, (60_000, 0), &Settings::default(), &BTreeMap::new());
+            registry.evaluate_liveness(0, Now { ms: 60_000, ns: 0 }, &Settings::default(), &BTreeMap::new());
             (registry.liveness(1), registry.nodes[&1].is_awaited, registry.members)
         };
         assert_eq!(evaluate(&mut registry), (Liveness::Dead, true, 1));

@@ -4,16 +4,17 @@
 
 use std::collections::BTreeSet;
 
-use cairn_metadata::{aging, time};
-use cairn_proto::store::{Chunk, Meta};
+use cairn_metadata::aging;
+use cairn_proto::fs::ChunkState;
+use cairn_proto::store::{Chunk, Meta, PolicyState};
 
 use crate::replication::datanodes::proposal::{Change, Proposal};
 use crate::replication::datanodes::replicas::Replicas;
-use crate::replication::round::leader_state::LeaderState;
+use crate::replication::now::date;
+use crate::replication::scans::reading::{Records, ScannedRange};
+use crate::replication::settings::Settings;
 use crate::replication::space::compaction::Compactor;
 
-/// Maximum number of due chunks that a round reads. It exceeds a batch, so that chunks which must wait hold up no others.
-pub const DUE_PER_ROUND: usize = 256;
 /// Maximum number of reviews in the log at a time: each may read thousands of inodes.
 const REVIEWS_PER_BATCH: usize = 8;
 /// A batch that takes longer is followed by a pause that leaves the log to clients, in milliseconds.
@@ -55,17 +56,22 @@ impl Reviews {
     }
 }
 
-/// Returns the date of an entry that is proposed at the log time `now_ns`.
-pub fn date(meta: &Meta, now_ns: i64) -> i64 {
-    time::date_at(meta, now_ns.max(meta.time_ns))
+/// Has the policy of chunks derived again that may have lost their most demanding file.
+pub fn review_stale_policies(replicas: &mut Replicas, range: &ScannedRange, read: &Records, now_ms: u64) {
+    let stale = range.chunks(read).filter(|(_, chunk)| {
+        chunk.policy_state() == PolicyState::Stale && chunk.state() == ChunkState::Sealed
+    });
+    for (chunk, _) in stale.take(REVIEWS_PER_BATCH) {
+        replicas.propose(Proposal { chunk, node: 0, change: Change::ReviewPolicy }, now_ms);
+    }
 }
 
 /// Whether a review or a split may soon change the storage classes of a chunk. Until then, they may be those of one small file.
-pub fn expects_new_classes(leader: &LeaderState, chunk: &Chunk, now_ns: i64) -> bool {
+pub fn expects_new_classes(settings: &Settings, meta: &Meta, chunk: &Chunk, now_ns: i64) -> bool {
     let Some(tiers) = &chunk.tiers else { return false };
-    let expects_split = leader.replicas.settings.compaction
+    let expects_split = settings.compaction
         && tiers.divided_ns.is_some_and(|since_ns| now_ns.saturating_sub(since_ns) < SPLIT_WAIT_NS);
-    expects_split || aging::is_due(chunk, date(&leader.meta, now_ns))
+    expects_split || aging::is_due(chunk, date(meta, now_ns))
 }
 
 #[cfg(test)]
@@ -73,7 +79,6 @@ mod tests {
     use cairn_proto::store::ChunkTiers;
 
     use super::*;
-    use crate::replication::settings::Settings;
 
     #[test]
     fn reviews_go_one_batch_at_a_time_and_chunks_that_stay_due_take_turns() {
@@ -96,8 +101,12 @@ mod tests {
         let tiers = ChunkTiers { divided_ns: Some(0), ..ChunkTiers::default() };
         let chunk = Chunk { tiers: Some(Box::new(tiers)), ..Chunk::default() };
         let waits = |compaction: bool, now_ns: i64| {
-            let leader = LeaderState::new(1, 1, 0, Settings { compaction, ..Settings::default() });
-            expects_new_classes(&leader, &chunk, now_ns)
+            expects_new_classes(
+                &Settings { compaction, ..Settings::default() },
+                &Meta::default(),
+                &chunk,
+                now_ns,
+            )
         };
         assert_eq!([waits(true, 1), waits(true, SPLIT_WAIT_NS), waits(false, 1)], [true, false, false]);
     }

@@ -10,14 +10,15 @@ use cairn_planner::chunk_health::ChunkView;
 use cairn_planner::placement::Target;
 use cairn_planner::repair::Copy;
 use cairn_planner::scheduler::TransferLimiter;
-use cairn_planner::scheduler::{Role, Task, TaskId, Work};
+use cairn_planner::scheduler::{Role, Work};
 use cairn_planner::{Nodes, space};
 use cairn_proto::control::{BalanceReply, BalanceRequest};
-use cairn_proto::fs::{ChunkState, Liveness, SpaceStep};
+use cairn_proto::fs::{ChunkState, SpaceStep};
 use cairn_proto::sort::SharedSort;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
 
+use super::order_move;
 use crate::replication::datanodes::orders::{OrderKind, SEALS_PER_NODE};
 use crate::replication::datanodes::replicas::Replicas;
 use crate::replication::scans::reading::{Records, ScannedRange};
@@ -173,7 +174,8 @@ impl Balancer {
         &mut self,
         replicas: &mut Replicas,
         compactor: &Compactor,
-        (candidates, read): (&[(u32, ScannedRange)], &Records),
+        candidates: &[(u32, ScannedRange)],
+        read: &Records,
         now_ms: u64,
     ) {
         self.forget_failed(replicas, now_ms);
@@ -220,7 +222,12 @@ impl Balancer {
                     search.is_stuck = false;
                 }
                 if let Some(Target::Free(to)) = target
-                    && self.order(replicas, (chunk, &view), (*from, to), class, now_ms)
+                    && self.order(
+                        replicas,
+                        copy_of(chunk, &view, *from, to, class, &replicas.registry.nodes),
+                        *from,
+                        now_ms,
+                    )
                 {
                     pools.record_move(*from, to, class, view.length);
                 }
@@ -237,36 +244,17 @@ impl Balancer {
     }
 
     /// Orders the move of a chunk. Returns whether the order was sent.
-    fn order(
-        &mut self,
-        replicas: &mut Replicas,
-        (chunk, view): (u64, &ChunkView),
-        (from, to): (u32, u32),
-        class: StorageClass,
-        now_ms: u64,
-    ) -> bool {
-        let mut sources = view.sources(&replicas.registry.nodes);
-        sources.shared_sort_by_key(|node| *node != from);
-        let copy = Copy {
-            chunk,
-            length: view.length,
-            target: to,
-            sources,
-            blake3: view.blake3.clone(),
-            replaces: false,
-            class,
-        };
-        if !replicas.send(to, chunk, OrderKind::Copy(copy.clone()), copy.length, now_ms) {
+    fn order(&mut self, replicas: &mut Replicas, copy: Copy, from: u32, now_ms: u64) -> bool {
+        let Copy { chunk, target: to, class, length, .. } = copy;
+        if !order_move(replicas, copy, from, now_ms) {
             replicas.copy_failures.fail(chunk, to, now_ms);
             return false;
         }
-        tracing::debug!(chunk, from, to, length = copy.length, "replica move ordered");
-        let length = copy.length;
-        replicas.in_flight.start(copy);
+        tracing::debug!(chunk, from, to, length, "replica move ordered");
+
         // At once, not with the next heartbeat, because the next choice depends on it.
         space::fill(&mut replicas.registry.nodes, to, class, length);
         self.budget.spend(length, self.bytes_per_second, now_ms);
-        replicas.scheduler.start(TaskId::Replica(chunk, to), Task::transfer(Work::Balance, from, to, length));
         self.moves.insert(chunk, Move { from, to, class, length, since_ms: now_ms, arrived: false });
         true
     }
@@ -280,15 +268,6 @@ impl Balancer {
             let is_pending = moving.arrived || replicas.is_busy(*chunk, moving.to);
             is_pending && now_ms.saturating_sub(moving.since_ms) <= MOVE_TIMEOUT_MS
         });
-    }
-
-    /// Returns which surplus replica of a chunk to drop: after a move the one on its source, else `usual`.
-    pub fn surplus(&self, nodes: &Nodes, chunk: u64, view: &ChunkView, usual: u32) -> u32 {
-        let is_leaving = nodes.get(&usual).is_some_and(|node| node.is_leaving());
-        let Some(from) = self.source_of(chunk).filter(|_| !is_leaving) else { return usual };
-        let is_live = nodes.get(&from).is_some_and(|node| node.liveness == Liveness::Live);
-        let counts = view.replicas.contains(&from) && !view.bad.contains(&from);
-        if is_live && counts { from } else { usual }
     }
 
     /// Takes the operator's request. `uses_classes`: a chunk has a policy with a storage class or aging.
@@ -323,6 +302,21 @@ impl Balancer {
             waiting,
             ..BalanceReply::default()
         }
+    }
+}
+
+/// Returns the copy that moves a replica. It reads from the datanode that gives the replica up, if it can.
+fn copy_of(chunk: u64, view: &ChunkView, from: u32, to: u32, class: StorageClass, nodes: &Nodes) -> Copy {
+    let mut sources = view.sources(nodes);
+    sources.shared_sort_by_key(|node| *node != from);
+    Copy {
+        chunk,
+        length: view.length,
+        target: to,
+        sources,
+        blake3: view.blake3.clone(),
+        replaces: false,
+        class,
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use cairn_planner::Nodes;
 use cairn_planner::chunk_health::{ChunkView, Obstacle};
 use cairn_planner::class_moves::{Step, next_step, plan_copy, takes};
+use cairn_planner::repair::Copy;
 use cairn_planner::repair_queue::RepairQueue;
 use cairn_planner::scheduler::{Role, Task, TaskId, Work};
 use cairn_proto::fs::Liveness;
@@ -16,6 +17,7 @@ use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode};
 
+use super::order_move;
 use crate::replication::datanodes::orders::{OrderKind, PendingOrder, SEALS_PER_NODE, doubts_sources};
 use crate::replication::datanodes::replicas::{CHUNKS_PER_ROUND, Replicas};
 use crate::replication::scans::reading::ScannedRange;
@@ -246,15 +248,11 @@ fn copy(replicas: &mut Replicas, id: u64, queued: &Queued, class: StorageClass, 
         return !nodes.values().any(|node| takes(node, class, queued.chunk.length));
     };
 
-    let target = copy.target;
-    if confirm(replicas, id, queued)
-        && replicas.send(target, id, OrderKind::Copy(copy.clone()), copy.length, now_ms)
-    {
-        tracing::debug!(chunk = id, target, %class, length = copy.length, "copy to a storage class ordered");
-        let task = Task::transfer(Work::Balance, copy.sources[0], target, copy.length);
-        replicas.scheduler.start(TaskId::Replica(id, target), task);
-        replicas.registry.promise(target, class, copy.length);
-        replicas.in_flight.start(copy);
+    let Copy { target, length, .. } = copy;
+    let source = copy.sources[0];
+    if confirm(replicas, id, queued) && order_move(replicas, copy, source, now_ms) {
+        tracing::debug!(chunk = id, target, %class, length, "copy to a storage class ordered");
+        replicas.registry.promise(target, class, length);
     }
     true
 }

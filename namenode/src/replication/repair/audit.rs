@@ -24,7 +24,8 @@ impl Audit {
     /// Counts a range of chunks that were just evaluated; `problem` returns the result.
     pub fn count<'a>(
         &mut self,
-        (range, records): (&ScannedRange, &Records),
+        range: &ScannedRange,
+        records: &Records,
         meta: &Meta,
         replicas: &Replicas,
         problem: impl Fn(u64) -> Option<&'a Problem>,

@@ -4,17 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use cairn_metadata::records;
-use cairn_planner::commit_recovery::{Connected, ReplicaCommits, acknowledged, has_intact};
+use cairn_planner::commit_recovery::{ReplicaCommits, acknowledged, has_intact};
 use cairn_planner::proof::{self, Destruction};
 use cairn_planner::tail_length;
 use cairn_proto::fs::{CommitRecord, SealChunk, SessionWait};
-use cairn_proto::limits::{COMMIT_RECORDS, MAX_COMMIT_RECORDS};
 use cairn_proto::store::Chunk;
-use cairn_proto::{Error, ErrorCode};
 
-use crate::replication::ReplicationManager;
-use crate::replication::round::leader_state::LeaderState;
+use super::polls::{Polls, SilentDatanodes};
+use crate::replication::datanodes::replicas::Replicas;
 
 /// How far the leader is with the commit records of a session.
 #[derive(Debug, PartialEq)]
@@ -27,86 +24,37 @@ pub enum Recovery {
     Done(Vec<CommitRecord>),
 }
 
-impl ReplicationManager {
-    /// Asks for the commits of a session that the datanodes have on record. Ends the write chains of the session, so that
-    /// no more commits can be acknowledged, and seals its tails first. `force`: silent datanodes are not waited for.
-    pub fn commits_of(&self, session: u64, force: bool) -> Result<Recovery, Error> {
-        let (mut applied, mut chunks, mut tails) = (0, Vec::new(), Vec::new());
-        self.0
-            .store
-            .read(&mut |view| {
-                (chunks, tails) = (Vec::new(), Vec::new());
-                if records::meta(view)?.is_none_or(|meta| meta.feature_level < COMMIT_RECORDS) {
-                    return Ok(());
-                }
-                let record = records::session(view, session)?.unwrap_or_default();
-                applied = record.applied_ops.max(record.recovered_ops);
-                for id in records::chunks_of_session(view, session)? {
-                    match records::chunk(view, id)? {
-                        Some(chunk) if chunk.tail_of != 0 => tails.push(id),
-                        Some(chunk) if !chunk.without_records => chunks.push((id, chunk)),
-                        _ => {}
-                    }
-                }
-                Ok(())
-            })
-            .map_err(|error| ErrorCode::Io.because(error.to_string()))?;
-        if !tails.is_empty() {
-            let wait = tails
-                .into_iter()
-                .filter_map(|chunk| self.seal_tail(chunk, force))
-                .max_by_key(|wait| wait.waited_ms);
-            return Ok(wait.map_or(Recovery::Asking, Recovery::Waiting));
+/// Ends the write chains of these open chunks. Returns the seals of those whose datanodes can tell how many bytes were
+/// acknowledged; `None` while some still have time to answer.
+pub fn seals(
+    polls: &mut Polls,
+    replicas: &mut Replicas,
+    chunks: &[(u64, Chunk)],
+    now_ms: u64,
+) -> Option<Vec<SealChunk>> {
+    // All are asked before any is waited for.
+    let ask = |(chunk, record): &(u64, Chunk)| polls.ask(replicas, (*chunk, record), now_ms);
+    let answers: Vec<_> = chunks.iter().map(ask).collect();
+
+    let mut seals = Vec::new();
+    for (&(chunk, _), answers) in chunks.iter().zip(answers) {
+        let found: Vec<_> = answers?.iter().map(|answer| answer.tail).collect();
+        if proof::demand(Destruction::Tail { replicas: &found, is_given_up: false }).is_some() {
+            seals.push(SealChunk { chunk, length: tail_length::best(&found) });
         }
-        let collected = self.0.with(None, |leader, now_ms| collect(leader, session, &chunks, force, now_ms));
-        let mut recovery = collected.unwrap_or(Recovery::Asking);
-        if let Recovery::Done(commits) = &mut recovery {
-            commits.retain(|commit| commit.number > applied);
-            // No client has more, and the command must stay small.
-            commits.truncate(MAX_COMMIT_RECORDS);
-        }
-        Ok(recovery)
     }
-
-    /// Ends the write chains of these open chunks. Returns the seals of those whose datanodes can tell how many bytes were
-    /// acknowledged; `None` while some still have time to answer.
-    pub fn lengths_of(&self, chunks: &[(u64, Chunk)]) -> Option<Vec<SealChunk>> {
-        self.0.with(None, |LeaderState { polls, replicas, .. }, now_ms| {
-            // All are asked before any is waited for.
-            let ask = |(chunk, record): &(u64, Chunk)| polls.ask(replicas, (*chunk, record), now_ms);
-            let answers: Vec<_> = chunks.iter().map(ask).collect();
-
-            let mut seals = Vec::new();
-            for (&(chunk, _), answers) in chunks.iter().zip(answers) {
-                let found: Vec<_> = answers?.iter().map(|answer| answer.tail).collect();
-                if proof::demand(Destruction::Tail { replicas: &found, is_given_up: false }).is_some() {
-                    seals.push(SealChunk { chunk, length: tail_length::best(&found) });
-                }
-            }
-            Some(seals)
-        })?
-    }
-
-    /// Forgets the answers for all sessions but those that are silent: a session that goes on outdates them.
-    pub fn retain_recoveries(&self, is_expiring: impl Fn(u64) -> bool) {
-        self.0.with(None, |leader, _| leader.polls.retain_sessions(is_expiring));
-    }
-
-    /// Returns how many of the datanodes are connected.
-    pub fn connected(&self) -> Connected {
-        self.0.with(None, |leader, _| leader.replicas.registry.how_connected()).unwrap_or(Connected::None)
-    }
+    Some(seals)
 }
 
 /// Orders the records of these chunks with their datanodes, and returns them once enough have answered.
-fn collect(
-    leader: &mut LeaderState,
+pub fn collect(
+    polls: &mut Polls,
+    replicas: &mut Replicas,
     session: u64,
     chunks: &[(u64, Chunk)],
-    is_given_up: bool,
+    silent: SilentDatanodes,
     now_ms: u64,
 ) -> Recovery {
-    let LeaderState { polls, replicas, .. } = leader;
     let mut found: Vec<(u64, Vec<ReplicaCommits>)> = Vec::new();
     for (chunk, record) in chunks {
         if let Some(answers) = polls.ask(replicas, (*chunk, record), now_ms) {
@@ -116,6 +64,9 @@ fn collect(
     if found.len() < chunks.len() {
         return Recovery::Asking;
     }
+
+    // Nothing is decided for the session until it can be for each of its chunks.
+    let is_given_up = silent == SilentDatanodes::GivenUp;
     let undecided: Vec<u64> = found
         .iter()
         .filter(|(_, replicas)| proof::demand(Destruction::Uncommitted { replicas, is_given_up }).is_none())
@@ -125,6 +76,7 @@ fn collect(
         return Recovery::Waiting(polls.wait_for(&undecided, now_ms));
     }
     polls.retain_sessions(|other| other != session);
+
     let mut commits = BTreeMap::new();
     for (chunk, found) in &found {
         let is_empty = |answer: &ReplicaCommits| {
@@ -147,14 +99,17 @@ fn collect(
 mod tests {
     use cairn_proto::control::OrderResult;
     use cairn_proto::store::Datanode;
+    use cairn_proto::{Error, ErrorCode};
     use tokio::sync::{mpsc, oneshot};
 
     use super::*;
     use crate::replication::datanodes::orders::{OrderKind, PendingOrder};
     use crate::replication::datanodes::proposal::Change;
     use crate::replication::datanodes::registry::Stream;
+    use crate::replication::now::Now;
     use crate::replication::repair::polls::ANSWER_TIMEOUT_MS;
     use crate::replication::repair::tails;
+    use crate::replication::round::leader_state::LeaderState;
     use crate::replication::settings::Settings;
 
     const SESSION: u64 = 5;
@@ -189,13 +144,15 @@ mod tests {
         }
 
         fn collect(&mut self, force: bool, now_ms: u64) -> Recovery {
-            collect(&mut self.leader, SESSION, &[(CHUNK, open_chunk())], force, now_ms)
+            let LeaderState { repair, replicas, .. } = &mut self.leader;
+            let silent = if force { SilentDatanodes::GivenUp } else { SilentDatanodes::Awaited };
+            collect(&mut repair.polls, replicas, SESSION, &[(CHUNK, open_chunk())], silent, now_ms)
         }
 
         fn answer(&mut self, node: u32, done: Result<OrderResult, ErrorCode>) {
             let order = PendingOrder { node, chunk: CHUNK, kind: OrderKind::ReadCommits, deadline_ms: 0 };
             let error = done.as_ref().err().map(|&code| Error::from(code));
-            self.leader.polls.order_done(&order, done.unwrap_or_default(), error.as_ref());
+            self.leader.repair.polls.order_done(&order, done.unwrap_or_default(), error.as_ref());
         }
 
         /// Returns the datanodes that the leader waits for.
@@ -250,7 +207,12 @@ mod tests {
             let entry = test.leader.replicas.registry.datanodes.get_mut(&node).unwrap();
             (entry.record.address, entry.last_message_ms) = (format!("dn{}:1", node - 2), Some(1));
         }
-        test.leader.replicas.registry.evaluate_liveness(0, (1, 0), &Settings::default(), &BTreeMap::new());
+        test.leader.replicas.registry.evaluate_liveness(
+            0,
+            Now { ms: 1, ns: 0 },
+            &Settings::default(),
+            &BTreeMap::new(),
+        );
         assert_eq!((test.wait(1), test.wait(YEAR_MS)), (vec![1, 2], vec![1, 2]));
         assert_eq!(test.collect(true, YEAR_MS), Recovery::Done(Vec::new()));
     }
@@ -258,17 +220,19 @@ mod tests {
     #[test]
     fn a_tail_waits_for_its_checksum_files_however_long_and_the_wait_is_shown() {
         let (mut test, record) = (Test::new(2, &[1, 2]), Chunk { tail_of: 7, length: 3, ..open_chunk() });
-        let advance =
-            |test: &mut Test, now_ms| tails::advance(&mut test.leader, (CHUNK, &record), false, now_ms);
+        let advance = |test: &mut Test, now_ms| {
+            let LeaderState { repair, replicas, .. } = &mut test.leader;
+            tails::advance(&mut repair.polls, replicas, CHUNK, &record, SilentDatanodes::Awaited, now_ms)
+        };
         assert_eq!(advance(&mut test, 0), None);
         (1..=2).for_each(|node| test.answer(node, Err(ErrorCode::Corrupt)));
         let wait = advance(&mut test, YEAR_MS).unwrap();
         assert_eq!((wait.session, &wait.nodes[..]), (SESSION, &[1, 2][..]));
-        assert_eq!(test.leader.polls.waits_for_tails(YEAR_MS), [wait]);
+        assert_eq!(test.leader.repair.polls.waits_for_tails(YEAR_MS), [wait]);
         assert_eq!(test.leader.replicas.proposals.outbox, []);
         (1..=2).for_each(|node| test.answer(node, held(50, false)));
         assert_eq!(advance(&mut test, YEAR_MS), None);
         assert_eq!(test.leader.replicas.proposals.outbox[0].change, Change::SealTail { length: 50 });
-        assert_eq!(test.leader.polls.waits_for_tails(YEAR_MS), []);
+        assert_eq!(test.leader.repair.polls.waits_for_tails(YEAR_MS), []);
     }
 }

@@ -22,6 +22,15 @@ const FORGET_AFTER_MS: u64 = 60_000;
 /// Maximum number of chunks that the description of a wait names.
 const MAX_NAMED_CHUNKS: usize = 16;
 
+/// What becomes of the bytes that only datanodes which do not answer may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SilentDatanodes {
+    /// They are waited for, however long.
+    Awaited,
+    /// Root has given them up.
+    GivenUp,
+}
+
 /// What is known of one replica, in the terms of both planners.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {

@@ -9,6 +9,7 @@ use super::leader_state::LeaderState;
 use crate::replication::datanodes::orders::{OrderKind, PendingOrder};
 use crate::replication::datanodes::proposal::{Change, Proposal};
 use crate::replication::datanodes::replicas::BadReplicaCause;
+use crate::replication::repair::polls::SilentDatanodes;
 use crate::replication::repair::tails;
 use crate::replication::scans::reading::Records;
 
@@ -38,17 +39,17 @@ pub fn order_done(
             || matches!(order.kind, OrderKind::Seal { .. } | OrderKind::Relocate { .. }))
     {
         leader.replicas.learned_classes.reported(order.chunk, record, order.node, done.storage_class);
-        leader.balancer.class_reported(order.chunk, order.node, done.storage_class);
+        leader.moves.balancer.class_reported(order.chunk, order.node, done.storage_class);
     }
     match order.kind.clone() {
         OrderKind::Seal { verify, .. } => {
             if verify {
-                leader.lost_checksums.order_done(&order, &done, now_ms);
+                leader.repair.lost_checksums.order_done(&order, &done, now_ms);
             }
             leader.replicas.check_done(&order, &done, error, read, now_ms);
         }
         OrderKind::Delete => {
-            leader.reclaim.deleted_on(order.node, now_ms);
+            leader.space.reclaim.deleted_on(order.node, now_ms);
             leader.replicas.delete_done(&order, error, record, now_ms);
         }
         OrderKind::Copy(copy) => {
@@ -58,17 +59,25 @@ pub fn order_done(
             leader.replicas.relocation_done(&order, class, error, record, now_ms)
         }
         OrderKind::Gather { run, .. } => {
-            leader.compactor.gather_done(&mut leader.replicas, (run, order.node), &done, error, now_ms)
+            leader.space.compactor.gather_done(&mut leader.replicas, (run, order.node), &done, error, now_ms)
         }
         OrderKind::Compute { run, index, .. } => {
             let part = (run, index, order.node);
-            leader.stripes.compute_done(&mut leader.replicas, part, &done, error, now_ms);
+            leader.space.stripes.compute_done(&mut leader.replicas, part, &done, error, now_ms);
         }
         OrderKind::ReadCommits => {
-            if leader.polls.order_done(&order, done, error.as_ref())
+            if leader.repair.polls.order_done(&order, done, error.as_ref())
                 && let Some(record) = record.filter(|record| record.tail_of != 0)
             {
-                tails::advance(leader, (order.chunk, record), false, now_ms);
+                let LeaderState { repair, replicas, .. } = leader;
+                tails::advance(
+                    &mut repair.polls,
+                    replicas,
+                    order.chunk,
+                    record,
+                    SilentDatanodes::Awaited,
+                    now_ms,
+                );
             }
         }
         OrderKind::Probe { target } => leader.replicas.probe_done(order.node, target, error, now_ms),
@@ -87,11 +96,11 @@ pub fn proposal_done(
     let replicas = &mut leader.replicas;
     replicas.mark_answered(chunk, node);
     if matches!(proposal.change, Change::Begin { .. } | Change::Gathered { .. } | Change::Swap { .. }) {
-        return leader.compactor.proposal_done(replicas, proposal, answer, now_ms);
+        return leader.space.compactor.proposal_done(replicas, proposal, answer, now_ms);
     }
     if let Change::BeginStripe { .. } | Change::Computed { .. } | Change::FormStripe { .. } = proposal.change
     {
-        return leader.stripes.proposal_done(replicas, proposal, answer, now_ms);
+        return leader.space.stripes.proposal_done(replicas, proposal, answer, now_ms);
     }
     let refused = match answer {
         Err(error) => Some(error),
@@ -109,7 +118,7 @@ pub fn proposal_done(
     replicas.failures.fail(chunk, node, now_ms);
     if error.code == ErrorCode::NoLeader {
         // While this leader reaches no majority, writers cannot commit the chunks they sealed, either.
-        leader.purges.clock_stability = ClockStability::new(now_ms);
+        leader.space.purges.clock_stability = ClockStability::new(now_ms);
     }
     match &proposal.change {
         Change::Digest(_) if error.code == ErrorCode::Corrupt => {
@@ -124,7 +133,7 @@ pub fn proposal_done(
         Change::Drop { bad: false } => replicas.registry.request_inventory(node, now_ms),
         // The purge may still be committed, and then no record names the replicas to delete.
         Change::Purge { holders } if error.code == ErrorCode::Unavailable => {
-            leader.purges.outcome_unknown(&mut replicas.registry, chunk, holders, now_ms);
+            leader.space.purges.outcome_unknown(&mut replicas.registry, chunk, holders, now_ms);
         }
         _ => {}
     }
@@ -141,7 +150,7 @@ fn accepted(leader: &mut LeaderState, proposal: &Proposal, now_ms: u64) {
             replicas.classes_recorded(classes, datanode.as_ref())
         }
         Change::Drop { .. } | Change::Forget => replicas.unmark(chunk, node),
-        Change::Purge { holders } => leader.purges.purged(replicas, chunk, holders, now_ms),
+        Change::Purge { holders } => leader.space.purges.purged(replicas, chunk, holders, now_ms),
         _ => {}
     }
 }
@@ -159,6 +168,7 @@ mod tests {
 
     use super::*;
     use crate::replication::datanodes::registry::Stream;
+    use crate::replication::now::Now;
     use crate::replication::settings::Settings;
 
     /// A leader with streams to these datanodes, which do not read their orders.
@@ -270,9 +280,9 @@ mod tests {
         for (then, deleted) in [(&dead, BTreeSet::from([4, 5])), (&alive, BTreeSet::new())] {
             let (mut leader, _guards) = attended_by(&[4, 5]);
             purge(&mut leader, &[4, 5], ErrorCode::Unavailable);
-            leader.update(9, &Records::one(9, Some(then)), 0, 0);
+            leader.update(9, &Records::one(9, Some(then)), Now::default());
             assert!(!is_deleted(&leader, 4) && !is_deleted(&leader, 5), "it is still there");
-            leader.update(9, &Records::one(9, None), 0, 0);
+            leader.update(9, &Records::one(9, None), Now::default());
             let found = [4, 5].into_iter().filter(|node| is_deleted(&leader, *node));
             assert_eq!(found.collect::<BTreeSet<_>>(), deleted);
         }
@@ -284,7 +294,7 @@ mod tests {
         let proposal = Proposal { chunk: 9, node: 0, change: Change::Purge { holders: vec![4] } };
         assert!(leader.replicas.propose(proposal.clone(), 0));
         let with_stray = Chunk { pending_deletion: vec![5], ..sealed(&[4]) };
-        leader.update(9, &Records::one(9, Some(&with_stray)), 0, 0);
+        leader.update(9, &Records::one(9, Some(&with_stray)), Now::default());
         assert!(!is_deleted(&leader, 4) && !is_deleted(&leader, 5), "the log may refuse the purge");
         proposal_done(&mut leader, &proposal, Ok(Outcome::default()), 0);
         assert!(is_deleted(&leader, 4) && is_deleted(&leader, 5));
@@ -298,7 +308,7 @@ mod tests {
         assert!(is_deleted(&leader, 4) && is_deleted(&leader, 5));
         let (mut leader, _guards) = attended_by(&[4]);
         purge(&mut leader, &[4], ErrorCode::Invalid);
-        leader.update(9, &Records::one(9, None), 0, 0);
+        leader.update(9, &Records::one(9, None), Now::default());
         assert!(!is_deleted(&leader, 4), "it was refused, and whoever purged it then knows who has it");
     }
 }

@@ -18,6 +18,7 @@ use crate::replication::datanodes::orders::OrderKind;
 use crate::replication::datanodes::proposal::{Change, Proposal};
 use crate::replication::datanodes::registry::Stream;
 use crate::replication::datanodes::replicas::BadReplicaCause;
+use crate::replication::scans::Source;
 use crate::replication::settings::Settings;
 
 #[test]
@@ -86,21 +87,21 @@ fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
     leader.repair.queue.update(9, bad, &leader.replicas.registry.nodes);
     leader.repair.queue.update(10, surplus, &leader.replicas.registry.nodes);
     leader.repair.queue.update(11, dropped, &leader.replicas.registry.nodes);
-    leader.repair.remove_replicas(&mut leader.replicas, &leader.balancer, 0);
+    leader.repair.remove_replicas(&mut leader.replicas, |_| None, 0);
     assert!(leader.replicas.proposals.pending.is_empty(), "nobody has said what it has");
     let account = |leader: &mut LeaderState, node| {
         leader.replicas.registry.datanodes.entry(node).or_default().inventory.received(0, 0);
     };
     account(&mut leader, 4);
     leader.replicas.queue_check(4, 9, 100, 0);
-    leader.repair.remove_replicas(&mut leader.replicas, &leader.balancer, 0);
+    leader.repair.remove_replicas(&mut leader.replicas, |_| None, 0);
     assert!(!leader.replicas.proposals.pending.contains(&(9, 5)), "it is in doubt");
     leader.replicas.registry.datanodes.get_mut(&4).unwrap().checks.clear();
     leader.replicas.mark(9, 4, BadReplicaCause::Unfit);
-    leader.repair.remove_replicas(&mut leader.replicas, &leader.balancer, 0);
+    leader.repair.remove_replicas(&mut leader.replicas, |_| None, 0);
     assert!(!leader.replicas.proposals.pending.contains(&(9, 5)), "it is bad");
     leader.replicas.unmark(9, 4);
-    leader.repair.remove_replicas(&mut leader.replicas, &leader.balancer, 0);
+    leader.repair.remove_replicas(&mut leader.replicas, |_| None, 0);
     assert!(leader.replicas.proposals.pending.contains(&(9, 5)));
     assert!(
         !leader.replicas.proposals.pending.iter().any(|(chunk, _)| *chunk == 10),
@@ -109,7 +110,7 @@ fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
     assert!(!leader.replicas.orders.is_pending(11, 4), "5 has said nothing");
     account(&mut leader, 5);
     account(&mut leader, 6);
-    leader.repair.remove_replicas(&mut leader.replicas, &leader.balancer, 0);
+    leader.repair.remove_replicas(&mut leader.replicas, |_| None, 0);
     assert!(leader.replicas.orders.is_pending(11, 4));
     assert_eq!(leader.replicas.proposals.pending.iter().filter(|(chunk, _)| *chunk == 10).count(), 1);
 }
@@ -165,7 +166,7 @@ fn an_unfit_replica_that_is_reported_whole_is_asked_about_again() {
         assert!(!leader.replicas.orders.is_pending(9, 4), "nothing speaks for it");
         inventory::act(
             &mut leader.replicas,
-            (&leader.compactor, &leader.stripes),
+            &leader.space,
             4,
             InventoryDiff { recheckable: vec![(9, 7)], ..InventoryDiff::default() },
             0,
@@ -236,19 +237,19 @@ fn faults_of_chunks_that_are_gone_are_forgotten() {
     let (mut leader, _guards) = leader();
     leader.replicas.mark(9, 4, BadReplicaCause::Corrupt);
     leader.replicas.mark(10, 4, BadReplicaCause::Corrupt);
-    leader.update(9, &Records::one(9, None), 0, 0);
+    leader.update(9, &Records::one(9, None), Now::default());
     assert_eq!(leader.replicas.bad.keys().copied().collect::<Vec<_>>(), [(10, 4)]);
 }
 
 /// Runs a round in which none of the chunks exists any more.
 fn round(leader: &mut LeaderState) {
-    let (request, answered) = begin(leader, true, 0, 0);
+    let (request, answered) = begin(leader, Trigger::Timer, Now::default());
     let remembered = request.slices.iter().flat_map(|slice| &slice.sources).flat_map(|source| match source {
         Source::Remembered(ids) => &ids[..],
         _ => &[],
     });
     let records = Records(request.rechecks.iter().chain(remembered).map(|chunk| (*chunk, None)).collect());
-    end(leader, Reading { records, ..Reading::default() }, answered, 0, 0);
+    end(leader, Reading { records, ..Reading::default() }, answered, Now::default());
 }
 
 #[test]
@@ -268,9 +269,14 @@ fn a_replica_that_was_changed_while_its_chunk_was_purged_is_deleted() {
 #[test]
 fn a_purge_that_is_carried_out_after_its_answer_was_lost_leaves_no_replica() {
     let (mut leader, _guards) = leader();
-    assert!(leader.purges.pending_deletes.insert(5, &[4]));
+    assert!(leader.space.purges.pending_deletes.insert(5, &[4]));
     let dead = Chunk { state: ChunkState::Sealed as i32, replicas: vec![4], ..Chunk::default() };
-    end(&mut leader, Reading { records: Records::one(5, Some(&dead)), ..Reading::default() }, vec![], 0, 0);
+    end(
+        &mut leader,
+        Reading { records: Records::one(5, Some(&dead)), ..Reading::default() },
+        vec![],
+        Now::default(),
+    );
     assert!(!leader.replicas.orders.is_pending(5, 4), "it is still there");
     round(&mut leader);
     assert!(leader.replicas.orders.is_pending(5, 4));
@@ -343,8 +349,8 @@ fn used_chunk(replicas: &[u32], replication: u32) -> Chunk {
 /// Runs rounds for chunk 9, and returns whether anything is given up. Only a read finds the damage of a replica.
 fn gives_up(leader: &mut LeaderState, read: &Records, is_intact: impl Fn(u64, u32) -> bool) -> bool {
     for _ in 0..8 {
-        leader.update(9, read, 0, 0);
-        leader.repair.remove_replicas(&mut leader.replicas, &leader.balancer, 0);
+        leader.update(9, read, Now::default());
+        leader.repair.remove_replicas(&mut leader.replicas, |_| None, 0);
         dispatch(&mut leader.replicas, 0);
         for order in [1, 2, 3, 4].map(|node| leader.replicas.orders.take_node(node)).into_iter().flatten() {
             let error = match order.kind {

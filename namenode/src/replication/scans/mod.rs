@@ -1,4 +1,4 @@
-//! Decides which chunk records a round reads ([`self::reading`] reads them).
+//! Decides which chunk records a round reads ([`reading`] reads them).
 //!
 //! Each job has a scan that goes again and again through the chunks that may have work for it, a slice in each round, in the
 //! order of ids: those that the index of the state machine lists, those on datanodes that are away, and those that the job
@@ -10,6 +10,15 @@ pub mod reading;
 use std::collections::BTreeMap;
 
 use cairn_metadata::chunk_index::List;
+
+/// What has started a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trigger {
+    /// Its interval is over. Periodic work is done only in these rounds.
+    Timer,
+    /// An answer or a report, which the next step should follow at once.
+    Event,
+}
 
 /// What a scan looks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,13 +112,13 @@ impl Scans {
     }
 
     /// Returns the id from which a scan reads in this round, if it does. Passes begin at least `interval_ms` apart, and go on
-    /// in the rounds that are `due`; but lost replicas are looked for without a pause.
-    pub fn next(&mut self, purpose: Purpose, due: bool, interval_ms: u64, now_ms: u64) -> Option<u64> {
+    /// in timed rounds; but lost replicas are looked for without a pause.
+    pub fn next(&mut self, purpose: Purpose, trigger: Trigger, interval_ms: u64, now_ms: u64) -> Option<u64> {
         let hurries = matches!(purpose, Purpose::Repair | Purpose::Audit) && !self.is_up_to_date();
         let scan = self.scans.get_mut(&purpose)?;
         let (from, has_rested) =
             (scan.position.1, scan.begun_ms.is_none_or(|begun| now_ms >= begun + interval_ms));
-        if !hurries && (!due || (from == 0 && !has_rested)) {
+        if !hurries && (trigger == Trigger::Event || (from == 0 && !has_rested)) {
             return None;
         }
         if from == 0 {
@@ -152,19 +161,19 @@ mod tests {
     #[test]
     fn a_pass_waits_for_its_time_unless_replicas_may_be_lost() {
         let mut scans = Scans::default();
-        assert_eq!(scans.next(Purpose::Purge, false, 1000, 5), None);
-        assert_eq!(scans.next(Purpose::Repair, false, 1000, 5), Some(0));
+        assert_eq!(scans.next(Purpose::Purge, Trigger::Event, 1000, 5), None);
+        assert_eq!(scans.next(Purpose::Repair, Trigger::Event, 1000, 5), Some(0));
         scans.advance(Purpose::Repair, 0);
         assert!(scans.is_up_to_date() && !scans.may_find_losses());
-        assert_eq!(scans.next(Purpose::Repair, true, 1000, 1004), None);
-        assert_eq!(scans.next(Purpose::Repair, true, 1000, 1005), Some(0));
+        assert_eq!(scans.next(Purpose::Repair, Trigger::Timer, 1000, 1004), None);
+        assert_eq!(scans.next(Purpose::Repair, Trigger::Timer, 1000, 1005), Some(0));
         scans.advance(Purpose::Repair, 50);
-        assert_eq!(scans.next(Purpose::Repair, false, 1000, 1006), None);
+        assert_eq!(scans.next(Purpose::Repair, Trigger::Event, 1000, 1006), None);
         scans.node_changed(true);
         // The chunks of the datanode that the pass has left behind are read in the next one.
         for (from, next) in [(50, 0), (0, 49), (49, 51)] {
             assert!(scans.may_find_losses());
-            assert_eq!(scans.next(Purpose::Repair, false, 1000, 1007), Some(from));
+            assert_eq!(scans.next(Purpose::Repair, Trigger::Event, 1000, 1007), Some(from));
             scans.advance(Purpose::Repair, next);
         }
         scans.node_changed(false);

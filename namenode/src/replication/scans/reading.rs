@@ -13,8 +13,10 @@ use cairn_proto::fs::{ChunkPiece, ChunkState};
 use cairn_proto::store::{Chunk, Meta, Stripe};
 
 use super::{Purpose, Slice, Source};
-use crate::replication::moves::aging::{DUE_PER_ROUND, date};
+use crate::replication::now::date;
 
+/// Maximum number of due chunks that a round reads. It exceeds a batch of reviews, so that chunks which must wait hold up no others.
+const DUE_PER_ROUND: usize = 256;
 /// Number of extents after which the survey measures no further chunk in a round.
 const SURVEYED_EXTENTS: usize = 16_384;
 
@@ -101,10 +103,17 @@ pub struct Reading {
     pub due: Vec<u64>,
     /// What the search for fragmented files has found.
     pub search: Option<Step>,
-    /// Runs that form a stripe, and whether all files with bytes in their chunks have its coding.
-    pub stripes: Vec<(u64, bool)>,
+    pub stripes: Vec<StripeReading>,
     /// The chunks of each datanode that the balancer takes from.
     pub move_candidates: Vec<(u32, ScannedRange)>,
+}
+
+/// What was found about the chunks of a run that forms a stripe.
+#[derive(Debug, Clone, Copy)]
+pub struct StripeReading {
+    pub run: u64,
+    /// All files with bytes in them have the stripe's coding.
+    pub files_agree: bool,
 }
 
 /// All chunks of some sources with ids in `[from, next)`; `next` 0 is the end.
@@ -159,7 +168,7 @@ pub fn read(store: &dyn Store, request: &Request) -> Result<Reading, StoreError>
                     None => has_only(view, chunk, *coding)?,
                 };
             }
-            read.stripes.push((*run, agree));
+            read.stripes.push(StripeReading { run: *run, files_agree: agree });
         }
         for &(node, from, limit) in &request.move_sources {
             let range = read_range(view, &[Source::Node(node)], (from, limit), &mut read.records)?;

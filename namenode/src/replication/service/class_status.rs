@@ -10,8 +10,8 @@ use cairn_proto::policy::Policy;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::{Error, ErrorCode};
 
+use super::ReplicationManager;
 use super::shared::not_leading;
-use crate::replication::ReplicationManager;
 use crate::replication::datanodes::registry::{DatanodeEntry, DatanodeRegistry};
 use crate::replication::round::leader_state::LeaderState;
 
@@ -83,7 +83,7 @@ pub fn spaces(leader: &LeaderState, nodes: &Nodes, totals: &FsStats) -> Vec<Clas
     }
 
     // A single class has the totals, which spares each statfs the work.
-    let without_garbage = (datanodes.len() > 1).then(|| leader.reclaim.garbage().without(nodes));
+    let without_garbage = (datanodes.len() > 1).then(|| leader.space.reclaim.garbage().without(nodes));
     let describe = |(class, datanodes): (StorageClass, u32)| {
         let [capacity, available] = without_garbage
             .as_ref()
@@ -114,7 +114,7 @@ pub fn blocked(leader: &LeaderState) -> impl Iterator<Item = BlockedClass> {
     // The counts are of the last pass, and the chunks may be gone since.
     let is_current = leader.sums().off_class_chunks > 0;
     let is_reported = move |class: StorageClass| is_current && exists(&leader.replicas.registry, class);
-    leader.class_moves.blocked().iter().filter(move |(class, _)| is_reported(**class)).map(
+    leader.moves.class_moves.blocked().iter().filter(move |(class, _)| is_reported(**class)).map(
         |(class, chunks)| BlockedClass {
             storage_class: class.number(),
             lack_space: chunks.lack_space,

@@ -19,11 +19,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::leader_probe::probe_from_leader;
 use super::shared::{Shared, not_leading, unreadable};
 use crate::propose::own;
 use crate::replication::datanodes::inventory;
 use crate::replication::datanodes::orders::OrderKind;
-use crate::replication::datanodes::probes;
 use crate::replication::datanodes::registry::{self, Outgoing};
 use crate::replication::datanodes::replicas::BadReplicaCause;
 use crate::replication::round::leader_state::LeaderState;
@@ -284,8 +284,8 @@ fn add_stream(
     leader.replicas.copy_failures.clear_node(node);
     leader.replicas.registry.class_refusals.clear_node(node);
     let (alive, replaced) = oneshot::channel();
-    let stream = leader.next_stream;
-    leader.next_stream += 1;
+    leader.replicas.registry.last_stream += 1;
+    let stream = leader.replicas.registry.last_stream;
     let entry = leader.replicas.registry.datanodes.entry(node).or_default();
     entry.record = record;
     entry.version = cairn_proto::version::of_node(&request.version);
@@ -343,7 +343,7 @@ async fn handle_message(
     match kind {
         datanode_message::Kind::Heartbeat(_) => {
             acknowledge();
-            probes::probe_from_leader(shared, registration.generation, registration.node);
+            probe_from_leader(shared, registration.generation, registration.node);
         }
         datanode_message::Kind::Inventory(page) => {
             let ids = (page.first, page.next);
@@ -400,8 +400,7 @@ async fn reconcile(
                 leader.unknown.count(registration.node, &part);
                 leader.replicas.learned_classes.listed(registration.node, &part);
                 let diff = part.compare(&leader.replicas, registration.node, now_ms);
-                let jobs = (&leader.compactor, &leader.stripes);
-                inventory::act(&mut leader.replicas, jobs, registration.node, diff, now_ms)
+                inventory::act(&mut leader.replicas, &leader.space, registration.node, diff, now_ms)
             })
             .ok_or_else(not_leading)?;
         shared.wake.notify_one();

@@ -19,6 +19,7 @@ use crate::propose::own;
 use crate::replication::round::leader_state::LeaderState;
 use crate::replication::scans::reading::{self, Request};
 use crate::replication::scans::{Purpose, Slice, Source};
+use crate::replication::settings::chunk_size;
 
 /// Maximum maintenance, in milliseconds: 30 days. After that, replicas should be re-created elsewhere.
 const MAX_MAINTENANCE_MS: u64 = 30 * 24 * 3_600_000;
@@ -148,7 +149,7 @@ async fn check(shared: &Arc<Shared>, gone: &BTreeSet<u32>, absence: Absence) -> 
     let policy = write_policy(&shared.read(records::meta)?.unwrap_or_default());
     let known = shared.with(None, |leader, _| {
         let registry = &leader.replicas.registry;
-        let mut nodes = leader.reclaim.garbage().without(&registry.nodes_with_own_space());
+        let mut nodes = leader.space.reclaim.garbage().without(&registry.nodes_with_own_space());
         if absence == Absence::Removal {
             // Repair expects no replica on a datanode that was replaced.
             for id in registry.replaced() {
@@ -193,7 +194,7 @@ fn add_slice(shared: &Arc<Shared>, generation: u64, trial: &mut WhatIf, from: u6
             let mut view = leader.replicas.view_of_any(id, record, &read.records);
             if view.length == 0 {
                 // An open chunk has no length yet.
-                view.length = record.live_bytes.min(leader.chunk_size());
+                view.length = record.live_bytes.min(chunk_size(&leader.meta));
             }
             (id, view)
         };
@@ -211,7 +212,7 @@ pub fn is_unneeded(leader: &LeaderState, node: u32) -> Option<bool> {
     let is_known = queue.is_complete()
         && !leader.scans.may_find_losses()
         && !leader.replicas.registry.doubts_a_death()
-        && leader.short_chains.under_replicated() + leader.short_chains.missing() == 0;
+        && leader.repair.short_chains.under_replicated() + leader.repair.short_chains.missing() == 0;
     let mut problems = queue.ids(0).filter_map(|id| queue.get(id));
     is_known.then(|| {
         !problems.any(|problem| what_if::needs(&problem.chunk, &leader.replicas.registry.nodes, node))

@@ -1,9 +1,11 @@
 //! The shell around the leader's state: its lock, the tasks and streams that drive it, and the calls of the rest of the namenode.
 
-pub mod class_status;
+mod class_status;
 pub mod datanode_stream;
-pub mod decommission;
+mod decommission;
+mod leader_probe;
 pub mod observation;
+mod open_chunks;
 pub mod shared;
 pub mod status;
 
@@ -31,10 +33,11 @@ use crate::fatal::FatalSignal;
 use crate::leader::capabilities::Capabilities;
 use crate::propose::Proposer;
 use crate::replication::datanodes::registry::DatanodeEntry;
+use crate::replication::now::Now;
 use crate::replication::repair::health_map::HealthCounts;
 use crate::replication::round::leader_state::LeaderState;
-use crate::replication::scans::Purpose;
-use crate::replication::settings::Settings;
+use crate::replication::scans::{Purpose, Trigger};
+use crate::replication::settings::{Settings, chunk_size};
 
 /// Manages datanodes and replicas while this namenode leads. Cheap to clone.
 #[derive(Clone)]
@@ -95,7 +98,7 @@ impl ReplicationManager {
         };
         // The first round runs here, because queries may arrive as soon as this returns.
         self.0.recall_datanodes(generation);
-        self.0.round(generation, true);
+        self.0.round(generation, Trigger::Timer);
         self.0.alarm.spawn("the reconcile loop", watch(self.0.clone(), generation));
     }
 
@@ -122,7 +125,7 @@ impl ReplicationManager {
                     wanted.clamp(1, MAX_REPLICATION) as usize,
                     default_replication as usize,
                 );
-                let avoid = leader.short_chains.avoided(&request.exclude, replicas, nodes, now_ms);
+                let avoid = leader.repair.short_chains.avoided(&request.exclude, replicas, nodes, now_ms);
                 let request = PlacementRequest {
                     replicas,
                     classes: request
@@ -131,15 +134,15 @@ impl ReplicationManager {
                         .unwrap_or_default(),
                     min_replicas: cairn_metadata::settings::min_replicas(&leader.meta) as usize,
                     is_owed: request.is_owed,
-                    room: leader.chunk_size(),
+                    room: chunk_size(&leader.meta),
                     host: &request.client_host,
                     avoid: &avoid,
                     seed: rand::random(),
                 };
                 let passes = leader.scans.passes(Purpose::Purge);
-                let chosen = leader.reclaim.choose(&leader.replicas, passes, &request, &stats, now_ms);
+                let chosen = leader.space.reclaim.choose(&leader.replicas, passes, &request, &stats, now_ms);
                 if chosen.as_ref().is_err_and(|error| error.code == cairn_proto::ErrorCode::Unavailable) {
-                    leader.purges.writer_waited_ms = Some(now_ms);
+                    leader.space.purges.writer_waited_ms = Some(now_ms);
                 }
                 chosen
             })
@@ -149,9 +152,9 @@ impl ReplicationManager {
     /// Returns how many bytes the trash should free for the writers that have met full datanodes since the last call.
     /// Writers wait while the trash has more than `lasting_bytes`.
     pub fn space_wanted(&self, lasting_bytes: u64) -> u64 {
-        let wanted = self
-            .0
-            .with(None, |leader, _| leader.reclaim.wanted(&leader.replicas.registry.nodes, lasting_bytes));
+        let wanted = self.0.with(None, |leader, _| {
+            leader.space.reclaim.wanted(&leader.replicas.registry.nodes, lasting_bytes)
+        });
         wanted.unwrap_or(0)
     }
 
@@ -209,7 +212,7 @@ impl ReplicationManager {
         let now_ns = self.0.clock.now_ns();
         let configured = &self.0.settings;
         self.0.with(None, |leader, now_ms| {
-            status::complete_answer(leader, answer, (now_ms, now_ns), configured);
+            status::complete_answer(leader, answer, Now { ms: now_ms, ns: now_ns }, configured);
         });
     }
 
@@ -246,7 +249,7 @@ impl ReplicationManager {
     /// Returns the number of chunks in each state per range of ids, and the number of ids in a range; `None`
     /// if this namenode does not lead.
     pub fn health_map(&self) -> Option<(Vec<HealthCounts>, u64)> {
-        self.0.with(None, |leader, _| leader.audit.health_map.read())
+        self.0.with(None, |leader, _| leader.repair.audit.health_map.read())
     }
 
     /// Serves a datanode's stream until it ends.
@@ -282,7 +285,7 @@ impl ReplicationManager {
 impl ReplicationManager {
     /// Whether a request to balance is in force.
     pub fn is_balancing(&self) -> bool {
-        self.0.with(None, |leader, now_ms| leader.balancer.is_active(now_ms)) == Some(true)
+        self.0.with(None, |leader, now_ms| leader.moves.balancer.is_active(now_ms)) == Some(true)
     }
 
     /// Balances for a limited time, and returns the progress. A threshold of 0 ends it.
@@ -293,10 +296,14 @@ impl ReplicationManager {
         }
         let reply = self.0.with(None, |leader, now_ms| {
             let uses_classes = leader.sums().tiered_chunks > 0;
-            leader.balancer.request(request, uses_classes, now_ms);
+            leader.moves.balancer.request(request, uses_classes, now_ms);
             let totals = leader.repair.queue.totals();
             let waiting = totals.to_copy() + totals.missing;
-            leader.balancer.report(&leader.replicas.registry.nodes, waiting, leader.scans.is_up_to_date())
+            leader.moves.balancer.report(
+                &leader.replicas.registry.nodes,
+                waiting,
+                leader.scans.is_up_to_date(),
+            )
         });
         reply.ok_or_else(not_leading)
     }

@@ -20,9 +20,11 @@ use crate::leader::capabilities::Capabilities;
 use crate::propose::own;
 use crate::replication::datanodes::proposal::Proposal;
 use crate::replication::datanodes::registry::Past;
+use crate::replication::now::Now;
 use crate::replication::round;
 use crate::replication::round::leader_state::LeaderState;
 use crate::replication::round::order_results;
+use crate::replication::scans::Trigger;
 use crate::replication::scans::reading;
 use crate::replication::settings::{Settings, millis};
 
@@ -144,8 +146,8 @@ impl Shared {
     }
 
     /// Runs one round. Returns false if the leadership is over.
-    pub fn round(self: &Arc<Self>, generation: u64, due: bool) -> bool {
-        if due {
+    pub fn round(self: &Arc<Self>, generation: u64, trigger: Trigger) -> bool {
+        if trigger == Trigger::Timer {
             match self.read(|view| Ok((records::meta(view)?.unwrap_or_default(), records::datanodes(view)?)))
             {
                 Ok((meta, records)) => {
@@ -158,14 +160,15 @@ impl Shared {
                 Err(error) => self.alarm.raise(format!("reading the datanodes' records: {error}")),
             }
         }
-        let begun = self
-            .with(Some(generation), |leader, now_ms| round::begin(leader, due, now_ms, self.clock.now_ns()));
+        let begun = self.with(Some(generation), |leader, now_ms| {
+            round::begin(leader, trigger, Now { ms: now_ms, ns: self.clock.now_ns() })
+        });
         let Some((request, answered)) = begun else { return false };
         match reading::read(self.store.as_ref(), &request) {
             Ok(mut read) => self.with(Some(generation), |leader, now_ms| {
-                // Also between the due rounds: by an older record, garbage that a backup holds would be given up.
+                // Also between the timed rounds: by an older record, garbage that a backup holds would be given up.
                 leader.set_meta(std::mem::take(&mut read.meta), &self.settings, now_ms);
-                if round::end(leader, read, answered, now_ms, self.clock.now_ns()) {
+                if round::end(leader, read, answered, Now { ms: now_ms, ns: self.clock.now_ns() }) {
                     self.wake.notify_one();
                 }
             }),
@@ -197,18 +200,18 @@ pub async fn watch(shared: Arc<Shared>, generation: u64) {
     // Rounds take at most half of the time: each costs something for every datanode, and answers need the lock.
     let mut took = Duration::ZERO;
     loop {
-        let due = tokio::select! {
-            () = tokio::time::sleep_until(next) => true,
+        let trigger = tokio::select! {
+            () = tokio::time::sleep_until(next) => Trigger::Timer,
             () = shared.wake.notified() => {
                 tokio::time::sleep(BATCH_DELAY.max(took).min(shared.settings.round)).await;
-                false
+                Trigger::Event
             }
         };
-        if due {
+        if trigger == Trigger::Timer {
             next = Instant::now() + shared.settings.round;
         }
         let begun = Instant::now();
-        if !shared.round(generation, due) {
+        if !shared.round(generation, trigger) {
             return;
         }
         took = begun.elapsed();

@@ -15,6 +15,7 @@ use prost::Message;
 use super::class_status;
 use super::decommission;
 use crate::replication::datanodes::replicas::Replicas;
+use crate::replication::now::Now;
 use crate::replication::round::leader_state::LeaderState;
 use crate::replication::scans::Purpose;
 use crate::replication::settings::Settings;
@@ -30,12 +31,7 @@ const MAX_DISKS_BYTES: usize = MAX_MESSAGE / 3;
 
 /// Completes an answer that was built from the records. `configured`: the settings of this namenode, without those that the
 /// cluster has instead.
-pub fn complete_answer(
-    leader: &LeaderState,
-    answer: &mut fs::Answer,
-    now: (u64, i64),
-    configured: &Settings,
-) {
+pub fn complete_answer(leader: &LeaderState, answer: &mut fs::Answer, now: Now, configured: &Settings) {
     match &mut answer.result {
         Some(
             answer::Result::Layout(fs::Layout { chunks, .. })
@@ -79,9 +75,9 @@ pub fn complete_answer(
             status.blocked_classes = class_status::blocked(leader).collect();
             status.restore = leader.restore_info();
             status.copies = copies(&leader.replicas.in_flight);
-            status.stripes = Some(leader.stripes.info(leader.sums(), &leader.replicas.registry));
+            status.stripes = Some(leader.space.stripes.info(leader.sums(), &leader.replicas.registry));
             status.compaction =
-                Some(Box::new(leader.compactor.info(&leader.replicas.settings, leader.sums())));
+                Some(Box::new(leader.space.compactor.info(&leader.replicas.settings, leader.sums())));
         }
         _ => {}
     }
@@ -119,7 +115,7 @@ fn complete_stripe(replicas: &Replicas, chunk: &mut ChunkInfo) {
 }
 
 fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
-    let (nodes, garbage) = (leader.replicas.registry.nodes_with_own_space(), leader.reclaim.garbage());
+    let (nodes, garbage) = (leader.replicas.registry.nodes_with_own_space(), leader.space.reclaim.garbage());
     stats.capacity = space::capacity_for_files(&nodes, stats.default_replication);
 
     // Removed names give way like garbage. A datanode has at most one replica of their bytes.
@@ -152,12 +148,12 @@ fn copies(in_flight: &InFlightCopies) -> Vec<CopyInfo> {
     copies
 }
 
-fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now_ns): (u64, i64)) {
+fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, Now { ms: now_ms, ns: now_ns }: Now) {
     info.liveness = leader.replicas.registry.liveness(info.node).into();
     let Some(entry) = leader.replicas.registry.datanodes.get(&info.node) else { return };
     info.used = entry.past.bytes;
     info.certificate = entry.certificate;
-    info.lacks_coding = leader.stripes.lacks_coding(&leader.replicas.registry, info.node);
+    info.lacks_coding = leader.space.stripes.lacks_coding(&leader.replicas.registry, info.node);
     if let Some(space) = &entry.space {
         info.capacity = space.capacity;
         info.available = space.available;
@@ -196,7 +192,7 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now
 
 /// Adds whether writes go on, and which datanodes are full or drained.
 fn add_verdicts(leader: &LeaderState, status: &mut fs::ClusterStatus) {
-    let nodes = leader.reclaim.garbage().without(&leader.replicas.registry.nodes);
+    let nodes = leader.space.reclaim.garbage().without(&leader.replicas.registry.nodes);
     status.writes_lack_datanodes = decommission::write_policy(&leader.meta).lacking_datanodes(&nodes) as u32;
     for info in &mut status.datanodes {
         let Some(node) = nodes.get(&info.node) else { continue };
@@ -224,10 +220,10 @@ fn add_disks(leader: &LeaderState, datanodes: &mut [DatanodeInfo]) {
 }
 
 pub fn repair(leader: &LeaderState) -> RepairInfo {
-    let (totals, at_risk) = (leader.repair.queue.totals(), leader.audit.at_risk.worst());
+    let (totals, at_risk) = (leader.repair.queue.totals(), leader.repair.audit.at_risk.worst());
     RepairInfo {
-        under_replicated: totals.under_replicated + leader.short_chains.under_replicated(),
-        missing: totals.missing + leader.short_chains.missing(),
+        under_replicated: totals.under_replicated + leader.repair.short_chains.under_replicated(),
+        missing: totals.missing + leader.repair.short_chains.missing(),
         surplus: totals.surplus,
         in_flight: leader.replicas.in_flight.total() as u64,
         bytes_left: totals.bytes_left,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_metadata::stripe::{is_parity, lacks_replicas, needs_stripe};
 use cairn_planner::chunk_health::evaluate;
+use cairn_planner::compact::Policy;
 use cairn_planner::garbage::must_make_room;
 use cairn_proto::coding::Coding;
 use cairn_proto::limits::LEVEL_0_2;
@@ -12,6 +13,7 @@ use cairn_proto::store::{Chunk, Stripe};
 use crate::replication::datanodes::kept_replicas::Removal;
 use crate::replication::datanodes::proposal::{Change, Proposal};
 use crate::replication::datanodes::replicas::Replicas;
+use crate::replication::now::Now;
 use crate::replication::scans::reading::Records;
 
 /// Maximum number of stripes whose time of death is remembered; the others are held until there is room.
@@ -40,9 +42,11 @@ impl Dissolution {
     pub fn update(
         &mut self,
         replicas: &mut Replicas,
-        (first, read): (u64, &Records),
-        (level, is_pressed): (u32, bool),
-        (now_ms, now_ns): (u64, i64),
+        first: u64,
+        read: &Records,
+        level: u32,
+        policy: Policy,
+        Now { ms: now_ms, ns: now_ns }: Now,
     ) {
         let before = self.unneeded.remove(&first);
         let stripe = read.get(first).and_then(|record| record.stripe.as_ref());
@@ -57,7 +61,7 @@ impl Dissolution {
                 self.unneeded.insert(first, (count, died_ns));
             }
             // Empty parts that a backup holds have one replica, so their stripe has to stay, unless writers need its space.
-            is_needed = !is_pressed
+            is_needed = !policy.is_pressed
                 && empty.any(|(id, part)| {
                     replicas.settings.hold.names(id, died_ns, now_ns)
                         && !must_make_room(part, &replicas.registry.nodes, |node| replicas.is_bad(id, node))

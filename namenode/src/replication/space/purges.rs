@@ -11,6 +11,14 @@ use super::reclaim::RECLAIM_TIMEOUT_MS;
 use crate::replication::datanodes::proposal::{Change, Proposal};
 use crate::replication::datanodes::registry::DatanodeRegistry;
 use crate::replication::datanodes::replicas::Replicas;
+use crate::replication::now::Now;
+
+/// Whether another job is writing a replica of a chunk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Writing {
+    InProgress,
+    Idle,
+}
 
 /// Garbage chunks, and purges with an unknown outcome.
 #[derive(Debug)]
@@ -35,15 +43,16 @@ impl Purges {
         }
     }
 
-    /// Proposes to purge the chunk if its grace period is over, unless another job is writing to it, or it is kept for a
+    /// Proposes to purge the chunk if its grace period is over, unless it is being made, or is kept for a
     /// backup or a restore. `scarcity` applies even if its datanodes have room.
     pub fn update(
         &mut self,
         replicas: &mut Replicas,
         id: u64,
         record: &Chunk,
-        (is_wanted, scarcity): (bool, Scarcity),
-        (now_ms, now_ns): (u64, i64),
+        writing: Writing,
+        scarcity: Scarcity,
+        Now { ms: now_ms, ns: now_ns }: Now,
     ) {
         let holders = || Vec::from_iter(record.replicas.iter().chain(&record.pending_deletion).copied());
         if !records::is_dead(record) {
@@ -67,7 +76,7 @@ impl Purges {
         }
         let is_held = replicas.settings.hold.covers(id, record, now_ns);
         let backup = if is_held { claim(replicas, id, record) } else { BackupClaim::None };
-        let is_kept = is_wanted || replicas.proof_of_garbage(id, backup).is_none();
+        let is_kept = writing == Writing::InProgress || replicas.proof_of_garbage(id, backup).is_none();
         if self.future_timestamps.is_purgeable(id, record, grace, now_ms) && !is_kept {
             let change = Change::Purge { holders: holders() };
             replicas.propose(Proposal { chunk: id, node: 0, change }, now_ms);

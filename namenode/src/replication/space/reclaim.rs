@@ -85,9 +85,11 @@ impl SpaceReclaim {
     /// Counts the garbage of one kind in a range that its scan has passed: the holders and the bytes of each chunk.
     pub fn count_range(
         &mut self,
-        (kind, range): (GarbageKind, &ScannedRange),
+        kind: GarbageKind,
+        range: &ScannedRange,
         garbage: &[(&[u32], u64)],
-        (meta, replicas): (&Meta, &Replicas),
+        meta: &Meta,
+        replicas: &Replicas,
         now_ms: u64,
     ) {
         if range.from == 0 && kind == GarbageKind::Dead {

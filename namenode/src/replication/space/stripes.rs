@@ -25,13 +25,21 @@ use crate::replication::datanodes::orders::{Making, OrderKind};
 use crate::replication::datanodes::proposal::{Change, Proposal};
 use crate::replication::datanodes::registry::DatanodeRegistry;
 use crate::replication::datanodes::replicas::{CHUNKS_PER_ROUND, Replicas};
-use crate::replication::scans::reading::Records;
+use crate::replication::scans::reading::{Records, StripeReading};
 use crate::replication::settings::millis;
 
 /// Minimum interval between two plans of new stripes, in milliseconds.
 const PLAN_EVERY_MS: u64 = 500;
 /// Maximum number of runs whose chunks one round reads.
 const READS_PER_ROUND: usize = 16;
+
+/// Which lost parts to restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LostParts {
+    /// Those whose data the next failure would destroy.
+    Endangered,
+    Others,
+}
 
 /// The leader's stripes.
 #[derive(Debug, Default)]
@@ -65,24 +73,30 @@ impl Stripes {
         self.computing.contains(&chunk)
     }
 
+    /// Returns the number of stripes that are being formed, and of parts that are being restored.
+    pub fn running(&self) -> usize {
+        self.runs.len()
+    }
+
     /// Lists some runs whose chunks are to be read, with these, and the coding that all their files must have.
     pub fn to_read(&self) -> impl Iterator<Item = (u64, Vec<u64>, u32)> {
         let unread = self.runs.iter().filter(|(_, run)| run.stage == Stage::Read).take(READS_PER_ROUND);
         unread.map(|(id, run)| (*id, run.parts.iter().map(|part| part.chunk).collect(), run.coding.number()))
     }
 
-    /// Continues a run whose chunks were read. `agree`: all their files have its coding.
+    /// Continues a run whose chunks were read.
     pub fn set_records(
         &mut self,
         replicas: &mut Replicas,
-        (id, agree): (u64, bool),
+        stripe: StripeReading,
         read: &Records,
         now_ms: u64,
     ) {
+        let id = stripe.run;
         let Some(run) = self.runs.get_mut(&id).filter(|run| run.stage == Stage::Read) else { return };
         run.stage = Stage::Begin;
         for part in &mut run.parts {
-            let Some(record) = read.get(part.chunk).filter(|_| agree) else {
+            let Some(record) = read.get(part.chunk).filter(|_| stripe.files_agree) else {
                 return self.abandon(
                     replicas,
                     id,
@@ -155,16 +169,17 @@ impl Stripes {
         self.unable.get(&node).is_some_and(|stream| stream_of(registry, node) == Some(*stream))
     }
 
-    /// Starts to restore lost parts, as far as the scheduler admits: the `endangered` ones, or the others. Those that
-    /// are `awaited` by compaction may use the reserves.
+    /// Starts to restore lost parts, as far as the scheduler admits. Those that are `awaited` by compaction may use the reserves.
     pub fn restore(
         &mut self,
         replicas: &mut Replicas,
         queue: &RepairQueue,
-        (endangered, level): (bool, u32),
+        parts: LostParts,
+        level: u32,
         awaited: &BTreeSet<u64>,
         now_ms: u64,
     ) {
+        let endangered = parts == LostParts::Endangered;
         let from = std::mem::take(&mut self.restores_from[usize::from(endangered)]);
         let mut free = None;
         for (looked, (chunk, problem)) in queue.restores(endangered, from).enumerate() {
@@ -456,14 +471,14 @@ mod tests {
         let parts = vec![part(1), part(2), part(3)];
         let mut run = Run::new(coding, parts, 0);
         (run.stage, run.computed) = (Stage::Compute, computed);
-        leader.stripes.computing.insert(3);
-        leader.stripes.runs.insert(0, run);
+        leader.space.stripes.computing.insert(3);
+        leader.space.stripes.runs.insert(0, run);
         let limit_ms = millis(leader.replicas.settings.order_timeout);
         for (now_ms, is_given_up) in [(1_000, false), (999 + limit_ms, false), (1_000 + limit_ms, true)] {
-            leader.stripes.compute(&mut leader.replicas, 0, now_ms);
-            assert_eq!(leader.stripes.runs.is_empty(), is_given_up);
+            leader.space.stripes.compute(&mut leader.replicas, 0, now_ms);
+            assert_eq!(leader.space.stripes.runs.is_empty(), is_given_up);
         }
-        assert!(!leader.stripes.is_computing(3), "the parity is garbage");
+        assert!(!leader.space.stripes.is_computing(3), "the parity is garbage");
     }
 
     #[test]
@@ -475,18 +490,18 @@ mod tests {
             leader.replicas.registry.datanodes.entry(3).or_default().stream = Some(stream);
         };
         let answer = |leader: &mut LeaderState, code: ErrorCode| {
-            leader.stripes.compute_done(
+            leader.space.stripes.compute_done(
                 &mut leader.replicas,
                 (0, 0, 3),
                 &OrderResult::default(),
                 Some(code.into()),
                 0,
             );
-            leader.stripes.lacks_coding(&leader.replicas.registry, 3)
+            leader.space.stripes.lacks_coding(&leader.replicas.registry, 3)
         };
         connect(&mut leader, 1);
         assert!(!answer(&mut leader, ErrorCode::DiskFull) && answer(&mut leader, ErrorCode::NotSupported));
         connect(&mut leader, 2);
-        assert!(!leader.stripes.lacks_coding(&leader.replicas.registry, 3));
+        assert!(!leader.space.stripes.lacks_coding(&leader.replicas.registry, 3));
     }
 }

@@ -96,7 +96,7 @@ async fn moving_ten_times_the_chunks_takes_ten_times_the_work() {
 async fn replicas_wait_for_a_class_and_follow_relabelled_disks() {
     let moving = Moving::start(&[&[HDD, SSD], &[SSD], &[HDD]], 10).await;
     let blocked = |leader: &mut LeaderState, _: u64| {
-        leader.class_moves.blocked().get(&SSD).map_or(0, |blocked| blocked.lack_datanodes)
+        leader.moves.class_moves.blocked().get(&SSD).map_or(0, |blocked| blocked.lack_datanodes)
     };
     moving.cluster.until("blocked", |cluster| cluster.replication.0.with(None, blocked) == Some(10)).await;
 

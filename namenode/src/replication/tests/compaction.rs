@@ -77,7 +77,7 @@ impl TestLeader {
     fn info(&self) -> fs::CompactionInfo {
         self.replication
             .0
-            .with(None, |leader, _| leader.compactor.info(&leader.replicas.settings, leader.sums()))
+            .with(None, |leader, _| leader.space.compactor.info(&leader.replicas.settings, leader.sums()))
             .unwrap()
     }
 }

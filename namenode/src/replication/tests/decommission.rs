@@ -9,8 +9,9 @@ use cairn_proto::fs::{AllocateChunk, Answer, answer};
 
 use super::{FakeDatanode, TestLeader, settings};
 use crate::replication::Settings;
+use crate::replication::now::Now;
 use crate::replication::round;
-use crate::replication::scans::Source;
+use crate::replication::scans::{Source, Trigger};
 use crate::replication::service::status;
 
 /// Starts four datanodes under a leader whose timers never fire, so that the test decides what a round sees.
@@ -30,7 +31,8 @@ async fn a_round_that_finds_a_new_state_in_the_records_suspects_no_loss() {
         let seen = cluster.replication.0.with(None, |leader, now_ms| {
             let record = &mut leader.replicas.registry.datanodes.get_mut(&2).unwrap().record;
             (record.admin, record.until_ns) = (state.into(), until_ns);
-            let (request, _) = round::begin(leader, false, now_ms, RealClock.now_ns());
+            let (request, _) =
+                round::begin(leader, Trigger::Event, Now { ms: now_ms, ns: RealClock.now_ns() });
             let is_read = request.slices.iter().any(|slice| slice.sources.contains(&Source::Node(2)));
             (is_read, leader.scans.is_up_to_date(), status::repair(leader).counting)
         });
@@ -50,7 +52,7 @@ async fn a_round_that_has_not_read_the_records_keeps_the_new_state() {
         };
         cluster.replication.set_state(&request).await.unwrap();
         cluster.replication.0.with(None, |leader, now_ms| {
-            round::begin(leader, false, now_ms, RealClock.now_ns());
+            round::begin(leader, Trigger::Event, Now { ms: now_ms, ns: RealClock.now_ns() });
         });
         let chosen = cluster.replication.choose_targets(&AllocateChunk::default(), 4).unwrap();
         assert_eq!(chosen.len(), targets, "{state:?}: {chosen:?}");

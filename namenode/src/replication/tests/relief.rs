@@ -128,8 +128,8 @@ async fn a_chunk_gets_no_fewer_replicas_however_long_its_writer_waits() {
                 node.available = if full.contains(number) { 0 } else { 1 << 39 };
             }
             // The datanode is deleting garbage.
-            leader.reclaim.deleted_on(1, now_ms + later_ms);
-            let chosen = leader.reclaim.choose(
+            leader.space.reclaim.deleted_on(1, now_ms + later_ms);
+            let chosen = leader.space.reclaim.choose(
                 &leader.replicas,
                 leader.scans.passes(Purpose::Purge),
                 &request,

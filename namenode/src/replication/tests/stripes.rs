@@ -6,6 +6,7 @@ use cairn_proto::fs::{
 use cairn_proto::limits::{CODINGS, FEATURE_LEVEL};
 
 use super::*;
+use crate::replication::scans::Trigger;
 
 /// ec-2+1
 const CODING: u32 = 0x201;
@@ -117,7 +118,7 @@ async fn a_stripe_protects_the_garbage_that_a_backup_holds_until_it_has_to_make_
     chunks[..2].iter().for_each(|chunk| cluster.delete_file(*chunk));
     // A round that an event starts is the first to read both.
     chunks.iter().for_each(|chunk| cluster.replication.recheck_chunk(*chunk));
-    assert!(cluster.replication.0.round(1, false));
+    assert!(cluster.replication.0.round(1, Trigger::Event));
     fakes.push(cluster.start(4).await.unwrap());
     let lost = cluster.chunk(chunks[0]).unwrap().replicas[0];
     drop(fakes.remove(lost as usize - 1));

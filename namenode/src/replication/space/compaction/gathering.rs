@@ -239,6 +239,7 @@ mod tests {
     use cairn_proto::store::Datanode;
 
     use super::*;
+    use crate::replication::now::Now;
     use crate::replication::round::leader_state::LeaderState;
     use crate::replication::settings::{Settings, millis};
 
@@ -264,7 +265,7 @@ mod tests {
             targets: [(4, Making::Recorded), (5, Making::Recorded)].into(),
             ..Run::new(Group::default())
         };
-        leader.compactor.runs.insert(0, run);
+        leader.space.compactor.runs.insert(0, run);
         let admin = AdminState::Maintenance.into();
         let record = |address: &str| Datanode {
             address: address.into(),
@@ -280,13 +281,13 @@ mod tests {
             leader.replicas.registry.datanodes.entry(5).or_default().last_message_ms = Some(now_ms);
             leader.replicas.registry.evaluate_liveness(
                 0,
-                (now_ms, 0),
+                Now { ms: now_ms, ns: 0 },
                 &Settings::default(),
                 &BTreeMap::new(),
             );
             assert_eq!(leader.replicas.registry.nodes[&4].is_excused(), is_lost);
-            leader.compactor.drop_lost_targets(&mut leader.replicas, 0, now_ms);
-            let run = &leader.compactor.runs[&0];
+            leader.space.compactor.drop_lost_targets(&mut leader.replicas, 0, now_ms);
+            let run = &leader.space.compactor.runs[&0];
             assert_eq!((run.failed.contains(&4), run.targets.contains_key(&4)), (is_lost, !is_lost));
             assert!(run.targets.contains_key(&5));
         }
