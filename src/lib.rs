@@ -28,7 +28,7 @@ use cairn_cli::client::Client;
 use cairn_cli::connection::Connection;
 use cairn_cli::role::{self, DEFAULT_LOG_FILTER};
 use cairn_cli::{config, exit, log_filter, waiting};
-use cairn_local_cluster::demo;
+use cairn_local_cluster::{Build, demo};
 use cairn_mount::helper;
 use cairn_ops::trace;
 use cairn_setup::{ServerFile, ca, install, kubernetes, ok_to_stop, share};
@@ -50,6 +50,8 @@ use commands::user::{self, User};
 use commands::{schedule, sessions};
 #[cfg(not(feature = "full"))]
 use left_out::top;
+
+const BUILD: Build = if cfg!(feature = "full") { Build::Full } else { Build::Minimal };
 
 /// The log filter of commands.
 const QUIET: &str = "off";
@@ -272,7 +274,7 @@ async fn dispatch(cli: Cli) -> u8 {
             logged("kubernetes", log, DEFAULT_LOG_FILTER, kubernetes::run(connection, verb)).await
         }
         Command::Cluster(verb) => {
-            logged("cluster", top.log.clone(), QUIET, cairn_local_cluster::run(verb)).await
+            logged("cluster", top.log.clone(), QUIET, cairn_local_cluster::run(verb, BUILD)).await
         }
         Command::Sync(on) => own!("sync", on, sync::run, QUIET),
         Command::Verify(on) => own!("verify", on, sync::verify::run, QUIET),
@@ -315,7 +317,7 @@ async fn dispatch(cli: Cli) -> u8 {
             finish("complete", found)
         }
         Command::Man(args) => finish("man", manual::man(args, Cli::command())),
-        Command::Demo(demo) => logged("demo", top.log.clone(), QUIET, demo::run(demo)).await,
+        Command::Demo(demo) => logged("demo", top.log.clone(), QUIET, demo::run(demo, BUILD)).await,
     }
 }
 

@@ -34,6 +34,18 @@ pub use spec::ClusterSpec;
 use up::{hints, start_nodes};
 pub use verbs::{Verb, run};
 
+/// Which commands this program has. The nodes of a cluster run the same program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Build {
+    /// All of them.
+    Full,
+    /// Neither the gateways nor `top`: it was built with `--no-default-features`.
+    Minimal,
+}
+
+/// Why a [`Build::Minimal`] starts no gateway, and what to do.
+const NO_GATEWAYS: &str = "this build has no gateways; build the program without --no-default-features";
+
 /// Prints a remark on stderr.
 fn note(what: impl std::fmt::Display) {
     cairn_cli::exit::print_stderr(format_args!("cairn: cluster: {what}"));

@@ -24,6 +24,7 @@ use super::gateways::HDFS_PORTS;
 use super::local::LocalCluster;
 use super::place::InDir;
 use super::spec::{ClusterSize, Role};
+use super::{Build, NO_GATEWAYS};
 use super::{current, note, ready, show};
 
 /// A new cluster.
@@ -84,10 +85,10 @@ pub struct Up {
 }
 
 /// Runs `cairn cluster up`.
-pub async fn up(args: Up) -> Result<()> {
+pub async fn up(args: Up, build: Build) -> Result<()> {
     let place = args.place.for_up();
     let dir = place.ok_or_else(|| Usage("no cluster directory: give --dir DIR (HOME is not set)".into()))?;
-    start(&args, &dir).await.inspect_err(|_| {
+    start(&args, &dir, build).await.inspect_err(|_| {
         // The node that fails is only the first to notice.
         if statvfs(&dir).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() < 1 << 20) {
             note(format_args!(
@@ -98,7 +99,7 @@ pub async fn up(args: Up) -> Result<()> {
     })
 }
 
-async fn start(args: &Up, dir: &Path) -> Result<()> {
+async fn start(args: &Up, dir: &Path, build: Build) -> Result<()> {
     let mut cluster = if has_cluster(dir) {
         note(format_args!("existing cluster in {}; starting its stopped nodes", dir.display()));
         let mut cluster = LocalCluster::open(dir)?;
@@ -119,11 +120,11 @@ async fn start(args: &Up, dir: &Path) -> Result<()> {
     } else {
         let mut cluster = LocalCluster::create(dir, shape(args)?, args.mount.as_deref())?;
         // HDFS's clients are not authenticated, so a gateway would undo what --secure is for.
-        if !args.no_hdfs && !args.secure {
+        if !args.no_hdfs && !args.secure && build == Build::Full {
             cluster.add_hdfs_gateway(after_nodes(&cluster.layout.shape))?;
         }
         // S3's clients are authenticated, but what they send and get would not be encrypted.
-        if !args.no_s3 && !args.secure {
+        if !args.no_s3 && !args.secure && build == Build::Full {
             let base = after_nodes(&cluster.layout.shape);
             cluster.add(Role::S3, if base == 0 { 0 } else { base.saturating_add(HDFS_PORTS as u16) })?;
         }
@@ -140,15 +141,19 @@ async fn start(args: &Up, dir: &Path) -> Result<()> {
     mounted.context(
         "the mount did not come up (the cluster did; `cairn cluster up --no-mount` leaves it at that)",
     )?;
-    let served = cluster.start_gateways().await;
-    served.context(
-        "a gateway did not come up (the cluster did; `cairn cluster up --no-hdfs --no-s3` leaves it at that)",
-    )?;
+    if build == Build::Full {
+        let served = cluster.start_gateways().await;
+        served.context(
+            "a gateway did not come up (the cluster did; `cairn cluster up --no-hdfs --no-s3` leaves it at that)",
+        )?;
+    } else if cluster.layout.nodes.iter().any(|node| node.role.is_gateway()) {
+        note(format_args!("gateways not started: {NO_GATEWAYS}"));
+    }
     let status = client.status().await?;
     warn_about_space(&status, cluster.dir());
     let cluster_id = status.fs.as_ref().map_or("", |stats| &stats.cluster_id);
     output::print_line(format!("cluster {cluster_id} is up in {}", cluster.dir().display()))?;
-    output::print(show::table(cluster.dir(), &cluster.layout, &status) + &hints(&cluster))?;
+    output::print(show::table(cluster.dir(), &cluster.layout, &status) + &hints(&cluster, build))?;
     current::warn_if_overridden(cluster.dir(), &cluster.layout.namenodes());
     let _ = client.close().await;
     Ok(())
@@ -293,7 +298,7 @@ fn same_shape(args: &Up, shape: &ClusterSize) -> Result<()> {
 }
 
 /// Returns suggestions for the next commands.
-pub fn hints(cluster: &LocalCluster) -> String {
+pub fn hints(cluster: &LocalCluster, build: Build) -> String {
     // The name by which this program was called, so that a hint can be pasted.
     let program = std::env::args_os().next().unwrap_or_else(|| "cairn".into());
     let program = shell_word(&program.to_string_lossy()).into_owned();
@@ -302,8 +307,10 @@ pub fn hints(cluster: &LocalCluster) -> String {
     let mut line = |command: String, what: &str| text.push_str(&format!("  {command:<44} {what}\n"));
     line(format!("{program} put FILE /"), "copy a file in");
     line(format!("{program} ls -l /"), "see it");
-    line(format!("{program} top"), "watch the cluster");
-    line(format!("{program} dashboard"), "the same in a browser, with buttons to kill nodes");
+    line(format!("{program} dashboard"), "watch the cluster in a browser, with buttons to kill nodes");
+    if build == Build::Full {
+        line(format!("{program} top"), "watch it in the terminal");
+    }
     if cluster.layout.shape.replication > 1 {
         line(format!("{program} cluster kill dn1"), "kill a datanode and watch it heal");
     }
@@ -312,6 +319,7 @@ pub fn hints(cluster: &LocalCluster) -> String {
     }
     line(format!("{program} cluster down"), "stop it; `cluster up` starts it again");
     match cluster.layout.of_role(Role::Hdfs).next() {
+        _ if build == Build::Minimal => {}
         Some(gateway) => text.push_str(&format!(
             "Hadoop's clients: fs.defaultFS=hdfs://{} (`{program} hdfs config` prints core-site.xml)\n",
             gateway.address
@@ -319,7 +327,7 @@ pub fn hints(cluster: &LocalCluster) -> String {
         None if cluster.layout.shape.secure => {}
         None => line(format!("{program} cluster add hdfs"), "let Hadoop's clients use it"),
     }
-    if let Some(gateway) = cluster.layout.of_role(Role::S3).next() {
+    if let Some(gateway) = cluster.layout.of_role(Role::S3).next().filter(|_| build == Build::Full) {
         text.push_str(&format!(
             "S3's clients: http://{}; `eval \"$({program} s3 key create)\"` prepares a shell for `aws s3 ls`\n",
             gateway.address

@@ -12,7 +12,7 @@ use super::place::InDir;
 use super::removal::{self, Remove};
 use super::spec::{ClusterSpec, Role};
 use super::up::{self, Up};
-use super::{gateways, ready, show, wipe};
+use super::{Build, NO_GATEWAYS, gateways, ready, show, wipe};
 
 /// `cairn cluster ...`.
 #[derive(Subcommand)]
@@ -105,10 +105,10 @@ impl Named {
 }
 
 /// Runs a command of `cairn cluster`.
-pub fn run(verb: Verb) -> BoxFuture<'static, Result<u8>> {
+pub fn run(verb: Verb, build: Build) -> BoxFuture<'static, Result<u8>> {
     Box::pin(async move {
         match verb {
-            Verb::Up(args) => up::up(*args).await?,
+            Verb::Up(args) => up::up(*args, build).await?,
             Verb::Ls(args) => list::list(&args)?,
             Verb::Use(args) => list::select(&args)?,
             Verb::Status(args) => status(args).await?,
@@ -130,6 +130,9 @@ pub fn run(verb: Verb) -> BoxFuture<'static, Result<u8>> {
                 for name in &args.nodes {
                     cluster.wipe(name)?;
                 }
+            }
+            Verb::Add(Add { kind: Kind::Hdfs | Kind::S3, .. }) if build == Build::Minimal => {
+                anyhow::bail!("no node added: {NO_GATEWAYS}")
             }
             Verb::Add(args) => {
                 let mut cluster = LocalCluster::open(&args.place.existing()?)?;

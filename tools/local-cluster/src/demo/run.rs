@@ -21,6 +21,7 @@ use super::failover::{FailedOver, kill_leader};
 use super::repair::{Healed, kill_and_repair, rate, wait_until_replicated};
 use super::source::{self, Bounds, Source};
 use super::verify::{Verified, verify};
+use crate::Build;
 use crate::{ClusterSize, hints, ready};
 
 /// What the demo handles in about 30 s on two slow cores.
@@ -82,12 +83,12 @@ struct Figures {
 }
 
 /// Runs the demo. Whatever happens, its processes are stopped and its files deleted, unless `keep` is set.
-pub fn run(args: Demo) -> BoxFuture<'static, Result<u8>> {
+pub fn run(args: Demo, build: Build) -> BoxFuture<'static, Result<u8>> {
     Box::pin(async move {
         let mut signals = Signals::listen()?;
         // `run_demo` owns the cluster: dropping its future stops and deletes it.
         tokio::select! {
-            result = run_demo(args) => result,
+            result = run_demo(args, build) => result,
             code = signals.recv() => {
                 if code == exit::INTERRUPTED {
                     exit::print_stderr("\ncairn: demo: interrupted; cleaning up");
@@ -98,7 +99,7 @@ pub fn run(args: Demo) -> BoxFuture<'static, Result<u8>> {
     })
 }
 
-async fn run_demo(args: Demo) -> Result<u8> {
+async fn run_demo(args: Demo, build: Build) -> Result<u8> {
     let mut console = Console::new();
     let root = match &args.source {
         Some(root) => root.clone(),
@@ -141,7 +142,7 @@ async fn run_demo(args: Demo) -> Result<u8> {
         }
         crate::select_instead(cluster.dir())?;
         cluster.make_current()?;
-        console.print(&hints(&cluster));
+        console.print(&hints(&cluster, build));
     } else {
         drop(demo);
         if has_cluster(&dir) {
