@@ -6,35 +6,65 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_proto::error::RetryAction;
 use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
-use cairn_proto::{Error, ErrorCode, Result, fs};
+use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
-use super::commit::owned;
 use super::inode::State;
 use super::{File, Inode};
 use crate::data_path::write::{Lane, Promise};
 use crate::delegation::{BufferedFile, NearestQuota, Requester};
-use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
 use crate::open_files::registrations::CLOSE_DELAY;
 use crate::quota::{Need, Report, Reservation};
 use crate::types::backoff::Backoff;
-use crate::write_back::Request;
 
 /// Time after the close of a file without names within which the leader deletes it.
 const DELETION_DELAY: Duration = Duration::from_secs(3);
 
-/// The right to write some bytes, to be kept until they are buffered or committed.
-#[derive(Default)]
-pub(super) struct Admission {
-    /// `None`: the bytes have to be committed before the write returns.
-    pub(super) promise: Option<Promise>,
-    /// The file's claim covers them, so no quota may reject that commit.
+/// What a caller wants to do with its bytes.
+#[derive(Clone, Copy)]
+pub(super) enum Intent {
+    /// Write them at an offset, into the buffer if possible.
+    Write { at: u64 },
+    /// Append them into the buffer if possible: this client knows where the file ends.
+    LocalAppend,
+    /// Append them by a commit, for which the namenode chooses the offset.
+    SentAppend,
+    /// Commit zeros at an offset.
+    Zeros { at: u64 },
+}
+
+impl Intent {
+    /// `None`: at the end of the file.
+    fn offset(self) -> Option<u64> {
+        match self {
+            Intent::Write { at } | Intent::Zeros { at } => Some(at),
+            Intent::LocalAppend | Intent::SentAppend => None,
+        }
+    }
+
+    fn can_buffer(self) -> bool {
+        matches!(self, Intent::Write { .. } | Intent::LocalAppend)
+    }
+}
+
+/// The way in which admitted bytes have to be written.
+pub(super) enum Admission {
+    /// They have room, so they are buffered and committed later.
+    Buffered(Permit, Promise),
+    /// They may lack room, and must not overtake earlier writes. They are committed with those before the write returns.
+    Ordered(Permit),
+    /// They get a commit of their own before the write returns. If that is rejected, nothing else is lost.
+    Checked(Permit),
+}
+
+/// The standing of admitted bytes below a quota, to be kept until they are buffered or committed.
+pub(super) struct Permit {
+    /// The file's claim covers them, so no quota may reject their commit.
     pub(super) is_claimed: bool,
     /// Keeps the reservation from being replaced.
     _turn: Option<OwnedRwLockReadGuard<()>>,
@@ -111,42 +141,59 @@ impl File {
             .unwrap_or_else(|| open_for >= CLOSE_DELAY || !self.inode.client.reservations.is_empty())
     }
 
-    /// Admits a write of `length` bytes at `offset`; `None`: at the end. `buffers`: the caller can buffer them.
-    pub(super) async fn admit(&self, offset: Option<u64>, length: u64, buffers: bool) -> Result<Admission> {
+    /// Finds room for `length` bytes, and returns the way to write them.
+    pub(super) async fn admit(&self, intent: Intent, length: u64) -> Result<Admission> {
         let inode = &self.inode;
+
         // Pages were acknowledged when the program stored them.
-        if buffers && !self.descriptor.writes_pages() {
+        if intent.can_buffer() && !self.descriptor.writes_pages() {
             inode.wait_for_write_back().await?;
         }
+
+        // After that wait, during which the end of the file may move.
         let (growth, range, is_claimed) = {
             let state = inode.state();
-            let at = offset.unwrap_or_else(|| state.shown().size);
+            let at = intent.offset().unwrap_or_else(|| state.shown().size);
             (state.growth(at, length), at..at + length, state.claim.has_quota_for(at..at + length))
         };
-        let is_mapped = self.writes_claimed_pages(range.clone());
-        let mut admission = Admission { is_claimed: is_mapped, ..Admission::default() };
+        let mut permit = Permit { is_claimed: self.writes_claimed_pages(range.clone()), _turn: None };
+
+        // The quota comes first: bytes that it may reject are not buffered, and need no promise.
         if growth > 0
             && let Some(reservation) = inode.current_reservation().await
         {
             // A claim does not follow its file into another quota.
-            admission.is_claimed |= is_claimed && inode.state().claim.quota() == Some(reservation.quota);
+            permit.is_claimed |= is_claimed && inode.state().claim.quota() == Some(reservation.quota);
             if !is_claimed && !self.descriptor.writes_pages() && inode.state().claim.is_allocated {
                 Box::pin(self.claim_beside_allocation(range.clone())).await?;
             }
+
             let (turn, is_reserved) = self.reserve(&reservation, growth).await?;
-            admission._turn = turn;
+            permit._turn = turn;
             if !is_reserved {
                 if self.descriptor.writes_pages() {
                     self.note_overdrawing();
                     reservation.overdraft.lock().note_pages(growth);
                 }
-                return Ok(admission);
+                return Ok(self.admit_to_commit(intent, permit));
             }
         }
-        if buffers {
-            admission.promise = inode.promise(range).await?;
+
+        // Buffered bytes are acknowledged, so their space on the datanodes has to be certain.
+        if intent.can_buffer()
+            && let Some(promise) = inode.promise(range).await?
+        {
+            return Ok(Admission::Buffered(permit, promise));
         }
-        Ok(admission)
+        Ok(self.admit_to_commit(intent, permit))
+    }
+
+    /// Chooses the commit for bytes that cannot wait in the buffer.
+    fn admit_to_commit(&self, intent: Intent, permit: Permit) -> Admission {
+        match intent {
+            Intent::Write { .. } if self.inode.state().conditions.is_ordered() => Admission::Ordered(permit),
+            _ => Admission::Checked(permit),
+        }
     }
 
     /// Takes bytes from a reservation, which is renewed if necessary. False: it has none, and the leader decides.
@@ -192,43 +239,6 @@ impl File {
             inode.wait_for_removed_files(bytes).await;
             Ok((turn, false))
         })
-    }
-
-    /// Writes a piece by a commit of its own. If that is rejected, the file stays as it was, and no flush has a loss to report.
-    pub(super) async fn write_checked(
-        &self,
-        at: u64,
-        piece: Bytes,
-        admission: Admission,
-        completes: Option<u64>,
-    ) -> Result<()> {
-        let File { inode, cred, descriptor, .. } = self.clone();
-        owned(async move {
-            let (is_admitted, _admission) = (admission.is_claimed || descriptor.writes_pages(), admission);
-            let (_places, mut extents) = inode.store(Some(at), piece).await?;
-            let committed = inode.commit_all().await;
-            // First, so that one loss fails one write.
-            descriptor.check_quota(&mut inode.state())?;
-            committed?;
-            extents.iter_mut().for_each(|extent| extent.file_offset += at);
-            let _in_order = inode.committing.lock().await;
-            let now = inode.client.now_ns();
-            let file = {
-                let mut state = inode.state();
-                descriptor.check_write(&inode, &state)?;
-                state.note_offset(&descriptor, at);
-                let mut file = state.commit_of(inode.number(), extents.clone());
-                state.overwrite_mark.flag(&mut file, || false);
-                fs::FileCommit { mtime_ns: Some(now), is_admitted, ..file }
-            };
-            let (attr, _) = Request::scope(completes, inode.client.commit_file(&cred, file, now)).await?;
-            let state = inode.state();
-            let mut record = state.entry.lock();
-            record.change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
-            record.merge(&attr, Source::Commit(&extents));
-            Ok(())
-        })
-        .await
     }
 }
 

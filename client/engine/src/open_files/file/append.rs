@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::admit::{Admission, Intent};
 use super::commit::owned;
 use super::durable::chunk_ends;
 use super::{File, Inode};
@@ -92,17 +93,23 @@ impl File {
             if fits {
                 self.request_delegation_if_earned(self.attr().size).await;
             }
-            let is_local = fits && self.knows_end();
-            let mut admission = self.admit(None, data.len() as u64, is_local).await?;
-            if let Some(promise) = admission.promise.take()
-                && let Some(offset) = self.append_here(&data, promise, request).await?
-            {
-                return Ok(offset);
-            }
+
+            // The end of the file may become unknown during the admission. Then the namenode chooses after all.
+            let intent = if fits && self.knows_end() { Intent::LocalAppend } else { Intent::SentAppend };
+            let permit = match self.admit(intent, data.len() as u64).await? {
+                Admission::Buffered(permit, promise) => {
+                    match self.append_here(&data, promise, request).await? {
+                        Some(offset) => return Ok(offset),
+                        None => permit,
+                    }
+                }
+                Admission::Ordered(permit) | Admission::Checked(permit) => permit,
+            };
+
             let File { inode, cred, descriptor, .. } = self.clone();
             let sent = SentAppend::new(&inode);
             owned(async move {
-                let (is_admitted, _sent, _admission) = (admission.is_claimed, sent, admission);
+                let (is_admitted, _sent, _permit) = (permit.is_claimed, sent, permit);
                 let committed = inode.commit_all().await;
                 // First, so that one loss fails one append.
                 descriptor.check_quota(&mut inode.state())?;

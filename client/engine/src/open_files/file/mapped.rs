@@ -9,7 +9,6 @@ use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::BoxFuture;
 
 use super::File;
-use super::admit::Admission;
 use crate::data_path::write::Promise;
 use crate::quota::stats_at;
 use crate::types::backoff::Backoff;
@@ -50,8 +49,8 @@ impl File {
         self.note_overdrawing();
         let (inode, mut backoff) = (&self.inode, Backoff::new());
         loop {
-            let owed = (Admission::default(), Some(Promise::default()));
-            let Err(error) = self.write_buffered(at, piece.clone(), owed, completes).await else {
+            let Err(error) = self.write_buffered(at, piece.clone(), Promise::default(), completes).await
+            else {
                 return Ok(());
             };
             if !may_pass(&error) {

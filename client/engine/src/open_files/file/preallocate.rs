@@ -9,6 +9,7 @@ use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 
 use super::File;
+use super::admit::Intent;
 use super::commit::owned;
 use crate::data_path::write::LaneKey;
 use crate::metadata_cache::inode_table::Source;
@@ -209,7 +210,7 @@ impl File {
     /// Commits zeros at `[start, end)`. `Busy`: the file does not have this `size` any more, and may have bytes there.
     async fn add_zeros(&self, size: u64, start: u64, end: u64) -> Result<()> {
         let inode = &self.inode;
-        let _admission = self.admit(Some(start), end - start, false).await?;
+        let _admission = self.admit(Intent::Zeros { at: start }, end - start).await?;
         let block = (end - start).min(MAX_PAYLOAD as u64) as usize;
         let (_places, zeros) = inode.store(None, vec![0; block].into()).await?;
         let mut extents = Vec::new();

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::limits::{MAX_FILE_SIZE, MAX_PAYLOAD};
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, timeout};
 
-use super::admit::Admission;
+use super::admit::{Admission, Intent, Permit};
+use super::commit::owned;
 use super::inode::State;
 use super::logged::Logged;
 use super::mapped::may_pass;
@@ -20,6 +21,7 @@ use super::{File, Inode};
 use crate::connection::channel::NO_TIMEOUT;
 use crate::data_path::write::{Append, ChunkRange, FilePosition, Lane, LaneKey, Promise, UnplacedCommit};
 use crate::delegation::BufferedFile;
+use crate::metadata_cache::inode_table::Source;
 use crate::write_back::Request;
 
 /// Number of buffered bytes of one file at which they are sent.
@@ -50,12 +52,17 @@ impl File {
             if end.is_none() {
                 return Err(ErrorCode::FileTooBig.because(format!("inode {} at {offset}", inode.number())));
             }
+
             // So that programs do not write everything in vain, or go on behind a hole without knowing it.
             self.descriptor.write_error(&mut inode.state()).map_or(Ok(()), Err)?;
+
+            // The kernel repeats requests that an earlier process has carried out.
             let request = Request::current();
             if inode.client.channel.inherited_result(request).is_some() {
                 return Ok(());
             }
+
+            // A flush between two pieces must not end the overwrite.
             let _call = inode.state().overwrite_mark.begin_call();
             let mut at = offset;
             while !data.is_empty() {
@@ -65,6 +72,8 @@ impl File {
                 if inode.is_streaming() {
                     inode.client.lanes.count_datanodes().await;
                 }
+
+                // Only the last piece completes the request.
                 let completes = request.filter(|_| data.is_empty());
                 match self.write_piece(at, piece.clone(), completes).await {
                     // The program has stored these pages, and may never see an error. Like bytes that have
@@ -74,6 +83,7 @@ impl File {
                     }
                     written => written?,
                 }
+
                 inode.state().claim.note_written(at..at + length);
                 at += length;
             }
@@ -81,37 +91,98 @@ impl File {
         })
     }
 
+    /// Writes a piece in the way that its admission allows.
     async fn write_piece(&self, at: u64, piece: Bytes, completes: Option<u64>) -> Result<()> {
-        let admitted = self.admit(Some(at), piece.len() as u64, true);
-        let mut admission = match self.descriptor.writes_pages() {
+        let admitted = self.admit(Intent::Write { at }, piece.len() as u64);
+        let admission = match self.descriptor.writes_pages() {
             // No signal ends a program's wait for its pages, so they are soon kept without a grant.
             true => Box::pin(self.inode.client.patience().step("admitting pages", admitted)).await?,
             false => admitted.await?,
         };
-        match admission.promise.take() {
-            None if !self.inode.state().conditions.is_ordered() => {
-                self.write_checked(at, piece, admission, completes).await
-            }
-            promise => self.write_buffered(at, piece, (admission, promise), completes).await,
+
+        // Each way holds the permit until it has ended.
+        match admission {
+            Admission::Buffered(_permit, promise) => self.write_buffered(at, piece, promise, completes).await,
+            Admission::Ordered(_permit) => self.write_ordered(at, piece, completes).await,
+            Admission::Checked(permit) => self.write_checked(at, piece, permit, completes).await,
         }
     }
 
-    /// Writes a piece into the buffer. Without a promise it is committed at once, together with all earlier writes.
+    /// Writes a piece into the buffer, for a later commit.
     pub(super) async fn write_buffered(
         &self,
         at: u64,
         piece: Bytes,
-        (_admission, promise): (Admission, Option<Promise>),
+        promise: Promise,
         completes: Option<u64>,
     ) -> Result<()> {
-        let (inode, is_granted) = (&self.inode, promise.is_some());
-        let logged = inode.client.stage(&piece, completes).await?;
-        inode.client.reserve_bytes(piece.len() as u64).await?;
-        let is_commit_due = self.buffer(at, piece, logged, promise.unwrap_or_default()).await?;
-        if !is_granted {
-            return Arc::clone(inode).commit().await.and_then(|()| self.check_losses());
-        }
-        if is_commit_due { inode.limit_spans().await } else { Ok(()) }
+        let logged = self.prepare_buffer(&piece, completes).await?;
+        let is_commit_due = self.buffer(at, piece, logged, promise).await?;
+
+        // The writer may be faster than the commits.
+        if is_commit_due { self.inode.limit_spans().await } else { Ok(()) }
+    }
+
+    /// Writes a piece into the buffer, and commits it together with all earlier writes.
+    async fn write_ordered(&self, at: u64, piece: Bytes, completes: Option<u64>) -> Result<()> {
+        let logged = self.prepare_buffer(&piece, completes).await?;
+        self.buffer(at, piece, logged, Promise::default()).await?;
+
+        // Without a promise, only the commit shows whether there is room.
+        Arc::clone(&self.inode).commit().await?;
+        self.check_losses()
+    }
+
+    /// Writes a piece by a commit of its own. If that is rejected, the file stays as it was, and no flush has a loss to report.
+    async fn write_checked(
+        &self,
+        at: u64,
+        piece: Bytes,
+        permit: Permit,
+        completes: Option<u64>,
+    ) -> Result<()> {
+        let File { inode, cred, descriptor, .. } = self.clone();
+        owned(async move {
+            // The task holds the permit, since it goes on if the caller is cancelled.
+            let permit = permit;
+            let is_admitted = permit.is_claimed || descriptor.writes_pages();
+            let (_places, mut extents) = inode.store(Some(at), piece).await?;
+
+            // Earlier writes must not land on top of this one.
+            let committed = inode.commit_all().await;
+            // First, so that one loss fails one write.
+            descriptor.check_quota(&mut inode.state())?;
+            committed?;
+
+            // The session may have ended while the bytes were on their way.
+            extents.iter_mut().for_each(|extent| extent.file_offset += at);
+            let _in_order = inode.committing.lock().await;
+            let now = inode.client.now_ns();
+            let file = {
+                let mut state = inode.state();
+                descriptor.check_write(&inode, &state)?;
+                state.note_offset(&descriptor, at);
+                let mut file = state.commit_of(inode.number(), extents.clone());
+                state.overwrite_mark.flag(&mut file, || false);
+                fs::FileCommit { mtime_ns: Some(now), is_admitted, ..file }
+            };
+            let (attr, _) = Request::scope(completes, inode.client.commit_file(&cred, file, now)).await?;
+
+            // The bytes were never in the overlay, so reads find them only through the record.
+            let state = inode.state();
+            let mut record = state.entry.lock();
+            record.change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
+            record.merge(&attr, Source::Commit(&extents));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Copies a piece into the replay log, and reserves its memory in the buffer.
+    async fn prepare_buffer(&self, piece: &[u8], completes: Option<u64>) -> Result<Logged> {
+        let logged = self.inode.client.stage(piece, completes).await?;
+        self.inode.client.reserve_bytes(piece.len() as u64).await?;
+        Ok(logged)
     }
 
     /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started.
@@ -120,18 +191,24 @@ impl File {
         let mut turn = None;
         loop {
             {
+                // A flush under way would commit neither the bytes that are replaced nor the new ones.
                 let mut state = inode.state();
                 let replaces = state.overlay.overlaps(at, at + length);
-                turn = turn.or_else(|| replaces.then(|| inode.flushing.try_write().ok()).flatten());
+                if replaces && turn.is_none() {
+                    turn = inode.flushing.try_write().ok();
+                }
+
                 if !replaces || turn.is_some() {
                     // Not earlier: the delegation may end while the write waits for a chunk or for memory.
-                    self.descriptor
-                        .check_write(inode, &state)
-                        .inspect_err(|_| inode.client.release(length))?;
+                    if let Err(error) = self.descriptor.check_write(inode, &state) {
+                        inode.client.release(length);
+                        return Err(error);
+                    }
                     state.appends.has_other_changes = true;
                     return Ok(self.buffer_locked(state, at, piece, logged, promise));
                 }
             }
+
             // The caller may be cancelled while it waits.
             inode.client.release(length);
             turn = Some(inode.flushing.write().await);
@@ -150,6 +227,8 @@ impl File {
     ) -> bool {
         let inode = &self.inode;
         let length = piece.len() as u64;
+
+        // Before the overlay changes: an overwrite is recognized by the old size.
         if !state.pattern.note_write(at, length) {
             state.tail.stop();
         }
@@ -159,12 +238,16 @@ impl File {
         state.log_change(at, false, logged);
         state.promise.merge(promise);
         let replaced = state.overlay.write(at, piece);
+
+        // Small writes gather until they fill an append.
         let is_threshold_reached = state.overlay.buffered() >= FLUSH_THRESHOLD;
         let jobs = if is_threshold_reached { inode.start_appends(&mut state) } else { Vec::new() };
         inode.recount(&mut state);
         let due = state.overlay.bytes() >= inode.client.config.uncommitted_bytes
             || state.overlay.len() >= COMMIT_SPANS
             || inode.client.open_files.spans() >= inode.client.config.uncommitted_pieces;
+
+        // Sending takes the lock again, and the table of dirty files is locked before any file.
         drop(state);
         inode.client.release(replaced);
         inode.client.namespace.count_change();
