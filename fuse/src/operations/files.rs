@@ -1,5 +1,6 @@
 //! Open files: writing, committing written data, and closing.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -43,39 +44,137 @@ impl MountState {
         data: Bytes,
     ) -> Result<u32> {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
-        let inode = handle.file.inode();
-        let end = write.offset.saturating_add(length.into());
-        let _turn = if write.is_append() { Some(self.turn_to_append(inode, write).await) } else { None };
-
-        // Prepare the kernel's pages, write, and tell the cache how that has ended.
-        self.note_writer(caller, handle, write);
-        let growth = self.before_write(handle, write, end).await;
-        let written = self.write_data(caller, handle, write, data).await;
-        self.after_write(handle, write, end, growth.is_some(), &written).await;
-        written?;
-
-        self.commit_if_final(caller, handle, write, end).await?;
+        if write.from_cache {
+            self.write_pages(caller, handle, write, data).await?;
+        } else {
+            self.write_call(caller, handle, write, data).await?;
+        }
         Ok(length)
     }
 
-    /// Records who writes: a mapping, or a program that may have inherited the handle.
-    fn note_writer(&self, caller: Caller, handle: &FileHandle, write: Write) {
+    /// Writes pages back that were changed through a mapping. The program has stored them already, and sees no error.
+    async fn write_pages(
+        self: &Arc<MountState>,
+        caller: Caller,
+        handle: &FileHandle,
+        write: Write,
+        data: Bytes,
+    ) -> Result<()> {
+        let inode = handle.file.inode();
+        let end = write.offset.saturating_add(data.len() as u64);
+
+        self.cache.tell(inode, Event::WriteBackBegan);
+        let written = self.store_pages(caller, handle, write, data).await;
+
+        // The kernel does not write refused pages again.
+        match &written {
+            Ok(()) => self.cache.tell(inode, Event::Extended { end }),
+            Err(error) => {
+                self.cache.tell(inode, Event::WriteBackRefused(write.offset..end));
+                self.lose_pages(handle, error);
+            }
+        }
+        self.note_content_changed(inode, &written);
+        written?;
+
+        commit_if_replaced(caller, handle, write.offset..end).await;
+
+        // `munmap` waits for this reply, but not for the release of the handle.
+        if (handle.was_closed.load(Ordering::Acquire) || self.activity.writes_through.load(Ordering::Acquire))
+            && self.cache.decide(inode, Event::CommitDue) == Decision::Commit
+        {
+            Box::pin(self.commit_pages(handle)).await?;
+        }
+        Ok(())
+    }
+
+    /// Hands pages to the engine, unless the right to write them is lost.
+    async fn store_pages(
+        self: &Arc<MountState>,
+        caller: Caller,
+        handle: &FileHandle,
+        write: Write,
+        data: Bytes,
+    ) -> Result<()> {
+        let inode = handle.file.inode();
+        let origin = Origin::Pages(inode);
+
+        // Before any wait, during which the pages may pass to the next session.
+        let file = self.file_for_pages(handle).await?;
+        self.check_root_for(write).await?;
+
+        // Pages of an expired session are refused below, with that as the cause.
+        let fenced = self.check_fence(origin).await;
+        if self.cache.get(inode, Inode::session) == Some(self.cluster.sessions_lost()) {
+            fenced?;
+        }
+
+        // As for the fence, pages wait for no confirmation.
+        if handle.has_lost_locks() {
+            self.check_locks(handle).await?;
+        }
+        handle.check_usable()?;
+        if write.unprivileged {
+            self.strip_privileges(caller, &handle.file).await?;
+        }
+
+        // Pages were acknowledged when the program stored them, so nothing aborts this.
+        file.written_by(Author::Mapping).write_at(write.offset, data).await?;
+
+        // A lock or earlier writes may have been lost meanwhile.
+        self.check_locks_after_write(handle, origin)?;
+        handle.check_usable()
+    }
+
+    /// Writes the bytes of a system call, whose program waits for the result.
+    async fn write_call(
+        self: &Arc<MountState>,
+        caller: Caller,
+        handle: &FileHandle,
+        write: Write,
+        data: Bytes,
+    ) -> Result<()> {
+        let inode = handle.file.inode();
+        let end = write.offset.saturating_add(data.len() as u64);
+        let _turn = if write.is_append() { Some(self.turn_to_append(inode, write).await) } else { None };
+
+        self.note_writer(caller, handle);
+        let growth = self.prepare_cache(handle, write, end).await;
+        let written = self.store_call(caller, handle, write, data).await;
+
+        // Also after a failure, which may have written a part.
+        self.await_short_reads(inode).await;
+        if handle.uncached {
+            self.bypass_pages(inode, write.offset..end).await;
+        }
+
+        // The kernel takes the new size from the reply, so the cache has to know first.
+        match &written {
+            Ok(()) if growth.is_some() => self.before_growth(inode, end).await,
+            Ok(()) => self.cache.tell(inode, Event::Extended { end }),
+            Err(_) if write.is_direct() => handle.note_failed_write(end),
+            Err(_) => {}
+        }
+        self.note_content_changed(inode, &written);
+        written?;
+
+        commit_if_replaced(caller, handle, write.offset..end).await;
+        Ok(())
+    }
+
+    /// Records the program that writes: it may have inherited the handle.
+    fn note_writer(&self, caller: Caller, handle: &FileHandle) {
         let writer = (caller.pid, caller.uid);
-        if write.from_cache {
-            self.cache.tell(handle.file.inode(), Event::WriteBackBegan);
-        } else if handle.last_writer.lock().replace(writer) != Some(writer) {
+        let previous = handle.last_writer.lock().replace(writer);
+        if previous != Some(writer) {
             let program = Program::of(caller);
             self.programs.lock().add_user(handle.file.inode(), handle.number, program);
         }
     }
 
-    /// Returns the growth, if the write extends the file and bypasses its pages.
-    async fn before_write(&self, handle: &FileHandle, write: Write, end: u64) -> Option<Pending> {
+    /// Prepares the kernel's pages for a call. Returns the growth, if the call extends the file and bypasses them.
+    async fn prepare_cache(&self, handle: &FileHandle, write: Write, end: u64) -> Option<Pending> {
         let inode = handle.file.inode();
-        if write.from_cache {
-            return None;
-        }
-
         if handle.uncached {
             if self.cache.get(inode, Inode::is_mappable) {
                 self.bypass_pages(inode, write.offset..end).await;
@@ -95,63 +194,55 @@ impl MountState {
         None
     }
 
-    async fn after_write(
-        &self,
+    /// Hands the bytes of a call to the engine, and waits for as much as its flags promise.
+    async fn store_call(
+        self: &Arc<MountState>,
+        caller: Caller,
         handle: &FileHandle,
         write: Write,
-        end: u64,
-        grows: bool,
-        written: &Result<()>,
-    ) {
-        let inode = handle.file.inode();
-        if !write.from_cache {
-            self.await_short_reads(inode).await;
-            if handle.uncached {
-                self.bypass_pages(inode, write.offset..end).await;
-            }
+        data: Bytes,
+    ) -> Result<()> {
+        let origin = Origin::Call(caller);
+
+        // The program can still be told, so nothing is accepted in doubt.
+        self.check_root_for(write).await?;
+        self.check_fence(origin).await?;
+        self.check_locks(handle).await?;
+        handle.check_usable()?;
+        if write.unprivileged {
+            self.strip_privileges(caller, &handle.file).await?;
         }
 
-        match written {
-            Ok(()) if grows => self.before_growth(inode, end).await,
-            Ok(()) => self.cache.tell(inode, Event::Extended { end }),
-            Err(error) if write.from_cache => {
-                self.cache.tell(inode, Event::WriteBackRefused(write.offset..end));
-                self.lose_pages(handle, error);
+        // The kernel's offset for an append is a guess: other clients may have appended.
+        if write.is_append() {
+            let landed = handle.file.append(data).await?;
+            if landed != write.offset && !handle.uncached {
+                self.invalidate_misplaced(handle.file.inode());
             }
-            Err(_) if write.is_direct() => handle.note_failed_write(end),
-            Err(_) => {}
+        } else {
+            let file = handle.file.written_by(Author::Thread(caller.pid));
+            self.requests.interrupts.unless_aborted(file.write_at(write.offset, data)).await?;
         }
 
+        // A lock or earlier writes may have been lost meanwhile.
+        self.check_locks_after_write(handle, origin)?;
+        handle.check_usable()?;
+
+        // For cached files, the kernel requests a sync by itself.
+        if handle.uncached && (self.options.sync || write.is_sync()) {
+            self.sync(handle).await?;
+        } else if write.is_direct() {
+            self.complete_direct_write(handle).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the cache that a write has ended. After a failure, its pages may differ from the file.
+    fn note_content_changed(&self, inode: u64, written: &Result<()>) {
         self.cache.tell(inode, Event::ContentChanged);
         if written.is_err() {
             self.cache.tell(inode, Event::PagesInDoubt);
         }
-    }
-
-    /// Commits a write with which its program may be done, although no `close` follows.
-    async fn commit_if_final(
-        &self,
-        caller: Caller,
-        handle: &FileHandle,
-        write: Write,
-        end: u64,
-    ) -> Result<()> {
-        // No old byte is left, as in a PID file.
-        if write.offset == 0 && end >= handle.file.attr().size && handle.end_overwrite_of(caller.pid) {
-            // The file reports a failure at its next flush.
-            let _ = Box::pin(handle.file.commit()).await;
-        }
-        handle.record_overwriter();
-
-        // `munmap` waits for this reply, but not for the release of the handle.
-        if write.from_cache
-            && (handle.was_closed.load(Ordering::Acquire)
-                || self.activity.writes_through.load(Ordering::Acquire))
-            && self.cache.decide(handle.file.inode(), Event::CommitDue) == Decision::Commit
-        {
-            Box::pin(self.commit_pages(handle)).await?;
-        }
-        Ok(())
     }
 
     /// No signal ends a program's wait for its pages, so a hard mount leaves their commit to the background after the timeout.
@@ -167,64 +258,6 @@ impl MountState {
                 tokio::time::timeout(self.cluster.operation_timeout(), committed).await.unwrap_or(Ok(()))
             }
         }
-    }
-
-    async fn write_data(
-        self: &Arc<MountState>,
-        caller: Caller,
-        handle: &FileHandle,
-        write: Write,
-        data: Bytes,
-    ) -> Result<()> {
-        // Before any wait, during which the pages may pass to the next session.
-        let cache = if write.from_cache { Some(self.file_for_pages(handle).await?) } else { None };
-        self.check_root_for(write).await?;
-        let origin = if write.from_cache { Origin::Pages(handle.file.inode()) } else { Origin::Call(caller) };
-        let fenced = self.check_fence(origin).await;
-        // Pages of an expired session are refused below, with that as the cause.
-        if !write.from_cache
-            || self.cache.get(handle.file.inode(), Inode::session) == Some(self.cluster.sessions_lost())
-        {
-            fenced?;
-        }
-        // As for the fence, pages wait for no confirmation.
-        if !write.from_cache || handle.has_lost_locks() {
-            self.check_locks(handle).await?;
-        }
-        handle.check_usable()?;
-        if write.unprivileged {
-            self.strip_privileges(caller, &handle.file).await?;
-        }
-
-        // Hand the bytes to the engine.
-        if write.is_append() {
-            let landed = handle.file.append(data).await?;
-            if landed != write.offset && !handle.uncached {
-                self.invalidate_misplaced(handle.file.inode());
-            }
-        } else {
-            let author = if write.from_cache { Author::Mapping } else { Author::Thread(caller.pid) };
-            let file = cache.as_ref().unwrap_or(&handle.file).written_by(author);
-            let written = file.write_at(write.offset, data);
-            // Pages were acknowledged when the program stored them.
-            if write.from_cache {
-                written.await?
-            } else {
-                self.requests.interrupts.unless_aborted(written).await?
-            }
-        }
-
-        // A lock or earlier writes may have been lost meanwhile.
-        self.check_locks_after_write(handle, origin)?;
-        handle.check_usable()?;
-
-        // For cached files, the kernel requests a sync by itself.
-        if handle.uncached && !write.from_cache && (self.options.sync || write.is_sync()) {
-            self.sync(handle).await?;
-        } else if write.is_direct() {
-            self.complete_direct_write(handle).await?;
-        }
-        Ok(())
     }
 
     /// Commits a direct write, unless the return of a delegation does so before others see the file.
@@ -337,6 +370,15 @@ impl MountState {
         self.end_loss_if_removed(Some(inode)).await;
         self.free_space().await;
     }
+}
+
+/// Commits a write that has left no old byte, as in a PID file: its program may be done, although no `close` follows.
+async fn commit_if_replaced(caller: Caller, handle: &FileHandle, written: Range<u64>) {
+    if written.start == 0 && written.end >= handle.file.attr().size && handle.end_overwrite_of(caller.pid) {
+        // The file reports a failure at its next flush.
+        let _ = Box::pin(handle.file.commit()).await;
+    }
+    handle.record_overwriter();
 }
 
 #[cfg(test)]
