@@ -1,6 +1,6 @@
 //! State that the files of one cluster share: the leader, the lanes, the readers, the memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,7 +17,6 @@ use crate::data_path::durable_chunks::DurableChunks;
 use crate::data_path::read::{Pool, Reader, ShortCircuitReader};
 use crate::data_path::write::{LanePools, ReplicaSync, WriteConfig};
 use crate::delegation::{BufferedFile, Namespace};
-use crate::open_files::file::Claims;
 use crate::open_files::read_ahead::ReadAhead;
 use crate::open_files::registrations::{CLOSE_DELAY, Registrations};
 use crate::open_files::table::OpenFiles;
@@ -55,6 +54,10 @@ pub(crate) struct Client {
     pub(crate) durable: DurableChunks,
     pub(crate) policies: DirectoryPolicies,
 }
+
+/// The files that may have disk space from `fallocate`. Locked while one grows.
+#[derive(Default)]
+pub(crate) struct Claims(pub(super) tokio::sync::Mutex<BTreeSet<u64>>);
 
 impl Client {
     pub(crate) fn start(config: Config, channel: Channel, counters: Arc<Counters>) -> Arc<Client> {

@@ -14,12 +14,13 @@ use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
 use super::inode::State;
+use super::quota_lookup::QuotaLookup;
 use super::{File, Inode};
 use crate::data_path::write::{Lane, Promise};
 use crate::delegation::{BufferedFile, NearestQuota, Requester};
 use crate::open_files::client::Client;
 use crate::open_files::registrations::CLOSE_DELAY;
-use crate::quota::{Need, Report, Reservation};
+use crate::quota::{Need, Reservation};
 use crate::types::backoff::Backoff;
 
 /// Time after the close of a file without names within which the leader deletes it.
@@ -68,30 +69,6 @@ pub(super) struct Permit {
     pub(super) is_claimed: bool,
     /// Keeps the reservation from being replaced.
     _turn: Option<OwnedRwLockReadGuard<()>>,
-}
-
-/// What a file knows of the quotas above it.
-pub(super) enum QuotaLookup {
-    Unasked,
-    /// The first question is about this directory.
-    CreatedIn(u64),
-    Reported(Report),
-}
-
-impl QuotaLookup {
-    pub(super) fn report(&self) -> Option<&Report> {
-        match self {
-            QuotaLookup::Reported(report) => Some(report),
-            _ => None,
-        }
-    }
-
-    /// Returns the directory only once: the file may move.
-    fn take_directory(&mut self) -> Option<u64> {
-        let QuotaLookup::CreatedIn(directory) = *self else { return None };
-        *self = QuotaLookup::Unasked;
-        Some(directory)
-    }
 }
 
 impl State {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::admit::{Admission, Intent};
 use super::commit::owned;
-use super::durable::chunk_ends;
+use super::durability::chunk_ends;
 use super::{File, Inode};
 use crate::connection::channel::NO_TIMEOUT;
 use crate::data_path::write::{Append, ChunkRange, Lane, LaneKey, Promise};
@@ -36,28 +36,6 @@ enum Origin {
     NewFile,
     /// They were acknowledged, so they need no grant, may use the reserve of the disks, and wait for space.
     Replay,
-}
-
-/// Who chooses the offsets of a file's appends.
-#[derive(Default)]
-pub(super) struct Appends {
-    has_local: bool,
-    /// The file has uncommitted writes at offsets that the program has chosen, or a truncation.
-    pub(super) has_other_changes: bool,
-    /// Number of [`SentAppend`]s.
-    sent: usize,
-}
-
-impl Appends {
-    /// Returns whether this client has chosen offsets, which rest on all earlier bytes.
-    pub(super) fn has_local(&self) -> bool {
-        self.has_local
-    }
-
-    /// Returns whether all uncommitted writes are appends.
-    pub(super) fn are_all_writes(&self) -> bool {
-        self.has_local && !self.has_other_changes
-    }
 }
 
 /// An append whose offset the namenode chooses, until it has ended. Meanwhile, the client does not know where the file ends.

@@ -61,7 +61,7 @@ impl File {
                 return Ok(());
             }
             // A reader must not have half of another descriptor's content committed.
-            let is_writer = inode.state().last_write.is_by(&self.descriptor);
+            let is_writer = inode.state().last_write.is_by(self.descriptor.number);
             let can_wait = if is_writer { inode.reserve_place(None) } else { inode.can_wait() };
             if can_wait { Ok(()) } else { inode.commit_now().await }
         })
@@ -220,7 +220,7 @@ impl State {
     /// Ends the hold of a truncation before a change. If the descriptor is the one that was closed, only a duplicate was, and
     /// the truncation waits for the next commit.
     pub(super) fn end_hold(&mut self, descriptor: &Descriptor) {
-        if let Some(place) = self.places.end_hold().filter(|_| self.last_write.is_by(descriptor)) {
+        if let Some(place) = self.places.end_hold().filter(|_| self.last_write.is_by(descriptor.number)) {
             self.overlay.withdraw(place);
         }
     }

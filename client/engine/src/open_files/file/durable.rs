@@ -4,7 +4,6 @@
 //! that this client still has open, or that was sealed a moment ago: the layout shows that, and is queried
 //! once. Chunks that another client has open are synced by that client.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use cairn_proto::data::StatReplicaReply;
@@ -12,99 +11,28 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Inode;
-use crate::data_path::write::{ChunkRange, counted, is_in_stripe, setback_of};
+use super::durability::{ChunkEnds, extend_end};
+use crate::data_path::write::{counted, is_in_stripe, setback_of};
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;
 
 /// Maximum number of chunks that are synced at the same time.
 pub(super) const SYNCS_AT_ONCE: usize = 8;
 
-/// For each of some chunks, the end of the bytes that are of interest.
-pub(super) type ChunkEnds = BTreeMap<u64, u64>;
-
-pub(super) fn extend_end(ends: &mut ChunkEnds, chunk: u64, end: u64) {
-    let known = ends.entry(chunk).or_default();
-    *known = end.max(*known);
-}
-
-pub(super) fn chunk_ends(extents: &[fs::Extent]) -> ChunkEnds {
-    let mut ends = ChunkEnds::new();
-    extents
-        .iter()
-        .for_each(|extent| extend_end(&mut ends, extent.chunk, extent.chunk_offset + extent.length));
-    ends
-}
-
-/// What an `fsync` of a file has to wait for.
-#[derive(Default)]
-pub(super) struct Durability {
-    /// For each chunk with own bytes, the end of those that are not known to be on disk.
-    pub(super) unsynced: ChunkEnds,
-    /// The datanodes have the commits after this number on record.
-    pub(super) last_unrecorded: u64,
-    /// Committed bytes that are not confirmed to be on disk, whichever client wrote them.
-    unconfirmed: Option<Range<u64>>,
-    /// Number of times that the range was extended.
-    unconfirmed_updates: u64,
-    /// The version by other clients at the last open.
-    opened_version: Option<u64>,
-}
-
-impl Durability {
-    /// Notes an open. What other clients have written since the last one may not be on disk.
-    pub(super) fn note_opened(&mut self, foreign_version: u64, size: u64) {
-        if self.opened_version.replace(foreign_version) != Some(foreign_version) {
-            self.note_unconfirmed(0, size);
-        }
-    }
-
-    /// Records that the committed bytes at `offset` may not be on disk.
-    pub(super) fn note_unconfirmed(&mut self, offset: u64, length: u64) {
-        if length == 0 {
-            return;
-        }
-        let end = offset.saturating_add(length);
-        let known = self.unconfirmed.take().unwrap_or(offset..end);
-        self.unconfirmed = Some(known.start.min(offset)..known.end.max(end));
-        self.unconfirmed_updates += 1;
-    }
-
-    pub(super) fn note_unsynced(&mut self, places: &[ChunkRange]) {
-        for place in places {
-            extend_end(&mut self.unsynced, place.chunk, place.offset + place.length);
-        }
-    }
-
-    pub(super) fn is_synced(&self) -> bool {
-        self.unconfirmed.is_none() && self.unsynced.is_empty()
-    }
-
-    /// As [`Durability::is_synced`], but for own bytes in one chunk.
-    pub(super) fn is_synced_beside(&self, chunk: u64) -> bool {
-        self.unconfirmed.is_none() && self.unsynced.keys().all(|other| *other == chunk)
-    }
-}
-
 impl Inode {
     /// Waits until all acknowledged bytes are on disk, except in the chunks returned: these are sealed
     /// without a reference from any file, so their replicas are never sealed. Their bytes are overwritten, or
     /// not committed yet.
     pub(super) async fn make_durable(&self) -> Result<ChunkEnds> {
-        let (unsynced, unconfirmed, unconfirmed_updates) = {
+        let (unsynced, unconfirmed) = {
             let state = self.state();
-            (
-                state.durability.unsynced.clone(),
-                state.durability.unconfirmed.clone(),
-                state.durability.unconfirmed_updates,
-            )
+            (state.durability.unsynced.clone(), state.durability.unconfirmed())
         };
-        let others = self.unconfirmed_chunks(unconfirmed).await?;
+        let others = self.unconfirmed_chunks(unconfirmed.range.clone()).await?;
         let unnamed = self.make_chunks_durable(unsynced, others).await?;
-        let mut state = self.state();
+
         // Not before: another sync that starts meanwhile must wait for this range, too.
-        if state.durability.unconfirmed_updates == unconfirmed_updates {
-            state.durability.unconfirmed = None;
-        }
+        self.state().durability.confirm(&unconfirmed);
         Ok(unnamed)
     }
 

@@ -5,8 +5,6 @@ use std::time::Duration;
 use cairn_proto::fs;
 use tokio::time::Instant;
 
-use super::descriptor::Descriptor;
-
 pub(super) struct LastWrite {
     /// Before the first write, those of the first open.
     pub(super) cred: fs::Cred,
@@ -35,18 +33,18 @@ impl LastWrite {
     }
 
     /// Records a change. Returns whether it is the only uncommitted one.
-    pub(super) fn record(&mut self, cred: &fs::Cred, descriptor: &Descriptor, time_ns: i64) -> bool {
+    pub(super) fn record(&mut self, cred: &fs::Cred, descriptor: u64, time_ns: i64) -> bool {
         if self.cred != *cred {
             self.cred = cred.clone();
         }
-        self.descriptor = Some(descriptor.number);
+        self.descriptor = Some(descriptor);
         self.time_ns = time_ns;
         let since = self.uncommitted.map_or_else(Instant::now, |earlier| earlier.since);
         self.uncommitted.replace(Uncommitted { since, mtime_ns: time_ns }).is_none()
     }
 
-    pub(super) fn is_by(&self, descriptor: &Descriptor) -> bool {
-        self.descriptor == Some(descriptor.number)
+    pub(super) fn is_by(&self, descriptor: u64) -> bool {
+        self.descriptor == Some(descriptor)
     }
 
     /// Returns the modification time that the commit sets, while writes are uncommitted.

@@ -9,17 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cairn_proto::fs;
-use cairn_proto::limits::LEVEL_0_3;
-
-use super::descriptor::Descriptor;
-use super::inode::State;
-use super::{File, Inode};
 
 /// Who writes through a descriptor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Author {
     /// This process. A flush, sync or close between two of its writes ends its overwrite; those of other authors
-    /// need [`File::end_writers`].
+    /// need [`crate::File::end_writers`].
     #[default]
     Library,
     /// A thread of a program on a mount; 0 stands for all that the kernel does not name.
@@ -33,15 +28,8 @@ pub enum Author {
 pub struct Writer {
     /// Who it is.
     pub author: Author,
-    descriptor: u64,
+    pub(super) descriptor: u64,
     serial: u64,
-}
-
-impl Writer {
-    /// Whether it writes through this descriptor of its file.
-    pub fn uses(&self, file: &File) -> bool {
-        self.descriptor == file.descriptor.number
-    }
 }
 
 /// The mark that keeps copiers from a file while this client overwrites it. Messages have it as `in_rewrite`.
@@ -55,7 +43,7 @@ pub(super) struct OverwriteMark {
     is_marked: bool,
     /// Number of their writes so far.
     serial: u64,
-    /// Has a clone for each [`File::write_at`] in progress.
+    /// Has a clone for each [`crate::File::write_at`] in progress.
     calls: Arc<()>,
 }
 
@@ -77,6 +65,20 @@ impl OverwriteMark {
         self.is_marked
     }
 
+    /// Notes that the namenodes have the mark, or will get it. Returns whether that was known.
+    pub(super) fn note_marked(&mut self) -> bool {
+        std::mem::replace(&mut self.is_marked, true)
+    }
+
+    /// Notes that the namenodes have been told of the end.
+    pub(super) fn note_unmarked(&mut self) {
+        self.is_marked = false;
+    }
+
+    pub(super) fn writers(&self) -> Vec<Writer> {
+        self.writers.values().copied().collect()
+    }
+
     /// Whether the overwrite is over, and the namenodes have to be told.
     pub(super) fn is_end_due(&self) -> bool {
         self.is_marked && self.writers.is_empty()
@@ -87,14 +89,14 @@ impl OverwriteMark {
         Arc::clone(&self.calls)
     }
 
-    fn note(&mut self, descriptor: u64, author: Author) {
+    pub(super) fn note(&mut self, descriptor: u64, author: Author) {
         self.serial += 1;
         self.has_bytes = true;
         let writer = Writer { author, descriptor, serial: self.serial };
         self.writers.insert((descriptor, author), writer);
     }
 
-    fn end(&mut self, is_finished: impl Fn(&Writer) -> bool) {
+    pub(super) fn end(&mut self, is_finished: impl Fn(&Writer) -> bool) {
         self.writers.retain(|_, writer| !is_finished(writer));
     }
 
@@ -116,98 +118,6 @@ impl OverwriteMark {
     pub(super) fn settle(&mut self, commit: &fs::FileCommit) {
         self.has_bytes = !self.writers.is_empty();
         self.is_marked &= !commit.ends_rewrite;
-    }
-}
-
-impl File {
-    /// Returns a clone whose writes are those of `author`.
-    pub fn written_by(&self, author: Author) -> File {
-        let mut file = self.clone();
-        file.descriptor.author = author;
-        file
-    }
-
-    /// Returns the unfinished writers of all descriptors of the file.
-    pub fn writers(&self) -> Vec<Writer> {
-        self.inode.state().overwrite_mark.writers.values().copied().collect()
-    }
-
-    /// Declares writers finished. After the last one, the next commit ends the overwrite; returns whether that is needed even
-    /// if all bytes are committed.
-    pub fn end_writers(&self, is_finished: impl Fn(&Writer) -> bool) -> bool {
-        let mark = &mut self.inode.state().overwrite_mark;
-        mark.end(is_finished);
-        mark.is_end_due()
-    }
-
-    /// Takes over the mark of a predecessor's session, if the file has one, and an unfinished writer of this descriptor.
-    pub fn inherit_overwrite(&self, author: Option<Author>) {
-        let mut state = self.inode.state();
-        state.overwrite_mark.is_marked |= state.entry.attr().in_rewrite;
-        author.into_iter().for_each(|author| state.overwrite_mark.note(self.descriptor.number, author));
-    }
-
-    /// Marks the file before a change at this offset that no commit carries. The caller holds `committing`.
-    pub(super) async fn mark_overwrite(&self, at: u64) -> cairn_proto::Result<()> {
-        let (inode, attr) = (&self.inode, self.attr());
-        // For the library, such a call is complete by itself.
-        if self.descriptor.author == Author::Library
-            || at >= attr.size
-            || !inode.client.channel.supports_now(LEVEL_0_3).await
-        {
-            return Ok(());
-        }
-        inode.state().note_offset(&self.descriptor, at);
-        if std::mem::replace(&mut inode.state().overwrite_mark.is_marked, true) && attr.in_rewrite {
-            return Ok(());
-        }
-        let (target, mtime_ns) = (Some(fs::file_commit::Target::Inode(inode.number)), Some(attr.mtime_ns));
-        let mark = fs::FileCommit { target, mtime_ns, continues_rewrite: true, ..Default::default() };
-        inode.client.commit_file(&self.cred, mark, inode.client.now_ns()).await.map(drop)
-    }
-
-    /// As [`File::end_writers`], for all that use this descriptor.
-    pub fn end_overwrite(&self) -> bool {
-        self.end_writers(|writer| writer.uses(self))
-    }
-}
-
-impl State {
-    /// Notes that a descriptor is about to write at an offset.
-    pub(super) fn note_offset(&mut self, descriptor: &Descriptor, at: u64) {
-        if !self.conditions.is_sequential && at < self.shown().size {
-            self.overwrite_mark.note(descriptor.number, descriptor.author);
-        }
-    }
-}
-
-impl Inode {
-    /// Removes the mark of an overwrite whose bytes were all committed before it ended. The caller holds `committing`.
-    pub(super) async fn unmark(self: &Arc<Inode>) {
-        let cred = {
-            let state = self.state();
-            if !state.overwrite_mark.is_end_due() || !state.overlay.is_empty() {
-                return;
-            }
-            state.last_write.cred.clone()
-        };
-        let target = Some(fs::file_commit::Target::Inode(self.number));
-        let end = fs::FileCommit { target, ends_rewrite: true, ..Default::default() };
-        let send = async {
-            // Below that level there is no mark, and the commit would count as a write. The known level may be outdated.
-            let channel = &self.client.channel;
-            if channel.supports(LEVEL_0_3) || channel.stats().await?.feature_level >= LEVEL_0_3 {
-                self.client.commit_file(&cred, end, self.client.now_ns()).await?;
-            }
-            cairn_proto::Result::<()>::Ok(())
-        };
-        match Box::pin(send).await {
-            // No byte is lost, so the caller does not fail.
-            Err(error) if !error.code.is_final() => {
-                tracing::warn!(inode = self.number, %error, "end of an overwrite not recorded; sync the file to let it be copied");
-            }
-            _ => self.state().overwrite_mark.is_marked = false,
-        }
     }
 }
 

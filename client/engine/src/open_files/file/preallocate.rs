@@ -1,7 +1,6 @@
 //! Room for `fallocate`: a [claim](super::claim) for the holes of the range. A quota counts the extents of a file, so its room
 //! can also be taken for good, with zeros.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, MAX_PAYLOAD};
@@ -16,10 +15,6 @@ use crate::metadata_cache::inode_table::Source;
 
 /// Maximum number of zeros that one commit adds. All its extents name the same bytes, as those of clones do.
 const STEP_BYTES: u64 = 1 << 30;
-
-/// The files that may have disk space from `fallocate`. Locked while one grows.
-#[derive(Default)]
-pub(crate) struct Claims(tokio::sync::Mutex<BTreeSet<u64>>);
 
 impl File {
     /// Claims room on the disks and below the quotas for the holes of a range, also beyond the end of the file, while the

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use super::File;
 use super::overlay::joined;
-use super::read::{LocatedRead, reads_of};
+use super::read_plan::{LocatedRead, reads_of};
 use super::task::Task;
 use crate::connection::traffic::{for_user, inherit};
 use crate::data_path::read::{ChunkSpan, WINDOW};

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::Inode;
 use super::descriptor::Descriptor;
-use super::durable::extend_end;
+use super::durability::extend_end;
 use super::inode::State;
 use crate::data_path::write::UnplacedCommit;
 use crate::delegation::{BufferedFile, CommitPath, ReservedCommit};

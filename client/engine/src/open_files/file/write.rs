@@ -1,6 +1,5 @@
 //! Buffering writes and sending them into chunks.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::admit::{Admission, Intent, Permit};
 use super::commit::owned;
+use super::in_flight::{InFlight, backlog};
 use super::inode::State;
 use super::logged::Logged;
 use super::mapped::may_pass;
@@ -34,12 +34,6 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const COMMIT_SPANS: usize = 8 << 10;
 /// ... and at which its writers wait for one.
 const MAX_SPANS: usize = 64 << 10;
-
-/// Buffered bytes on their way into a chunk.
-pub(super) struct InFlight {
-    lane: Arc<Lane>,
-    length: u64,
-}
 
 impl File {
     /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Without a
@@ -440,16 +434,11 @@ impl Inode {
     }
 }
 
-/// Returns the number of bytes that are in flight in a lane.
-fn backlog(in_flight: &BTreeMap<u64, InFlight>, lane: &Arc<Lane>) -> u64 {
-    in_flight.values().filter(|append| Arc::ptr_eq(&append.lane, lane)).map(|append| append.length).sum()
-}
-
 impl State {
     /// Records an uncommitted change of the content. Returns whether it is the only one.
     pub(super) fn note_written(&mut self, file: &File) -> bool {
         let now = file.inode.client.now_ns();
         self.entry.lock().change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
-        self.last_write.record(&file.cred, &file.descriptor, now)
+        self.last_write.record(&file.cred, file.descriptor.number, now)
     }
 }
