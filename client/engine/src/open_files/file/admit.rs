@@ -14,7 +14,7 @@ use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
 use super::inode::State;
-use super::quota_lookup::QuotaLookup;
+use super::parts::quota_lookup::QuotaLookup;
 use super::{File, Inode};
 use crate::data_path::write::{Lane, Promise};
 use crate::delegation::{BufferedFile, NearestQuota, Requester};

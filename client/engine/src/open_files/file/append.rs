@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::admit::{Admission, Intent};
 use super::commit::owned;
-use super::durability::chunk_ends;
+use super::parts::durability::chunk_ends;
 use super::{File, Inode};
 use crate::connection::channel::NO_TIMEOUT;
 use crate::data_path::write::{Append, ChunkRange, Lane, LaneKey, Promise};
@@ -130,7 +130,7 @@ impl File {
             && self.inode.client.lanes.full().is_none()
     }
 
-    /// Has the file delegated if its [run of writes](super::write_run), which goes on at `position`, is long enough.
+    /// Has the file delegated if its [run of writes](super::parts::write_run), which goes on at `position`, is long enough.
     pub(super) async fn request_delegation_if_earned(&self, position: u64) {
         let is_earned = self.inode.state().pattern.write_run.earns_delegation(position);
         // Boxed, or the future of every write would have room for it.

@@ -6,7 +6,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 
 use super::Inode;
 use super::inode::State;
-use super::overwrite_mark::Author;
+use super::parts::overwrite_mark::Author;
 use crate::write_back::errseq::ErrSeqCursor;
 
 /// The error cursors of one descriptor. Clones share them.

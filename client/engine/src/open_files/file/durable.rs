@@ -11,7 +11,7 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Inode;
-use super::durability::{ChunkEnds, extend_end};
+use super::parts::durability::{ChunkEnds, extend_end};
 use crate::data_path::write::{counted, is_in_stripe, setback_of};
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;

@@ -1,37 +1,27 @@
 //! One file being read and written.
 //!
 //! [`Inode`] is the state that all [`File`]s of one inode share: its attributes, its uncommitted writes
-//! ([`overlay`]), and the layout of its committed bytes. [`mod@write`] moves written bytes into chunks,
+//! ([`parts::overlay`]), and the layout of its committed bytes. [`mod@write`] moves written bytes into chunks,
 //! [`commit`] makes them visible, [`read`] puts the two together. Each has its methods of [`File`].
 
 mod admit;
 mod append;
-mod appends;
 mod backpressure;
-mod claim;
 mod close;
 mod commit;
-mod conditions;
 pub(crate) mod content_mark;
 mod descriptor;
 mod direct;
-mod durability;
 mod durable;
-mod in_flight;
 mod inode;
-mod last_write;
 mod logged;
 mod mapped;
 mod open_file;
-mod overlay;
 mod overwrite;
-mod overwrite_mark;
+mod parts;
 mod persist;
-mod places;
 mod preallocate;
 mod publish;
-mod quota_lookup;
-mod range_set;
 mod ranges;
 mod read;
 mod read_plan;
@@ -40,14 +30,11 @@ mod recorded_sync;
 mod revoked;
 mod room;
 mod stream;
-mod tail;
 mod task;
 #[cfg(test)]
 mod tests;
 mod times;
 mod write;
-mod write_pattern;
-mod write_run;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -63,8 +50,8 @@ use crate::write_back::Loss;
 pub(crate) use append::MAX_APPEND;
 use descriptor::Descriptor;
 pub(crate) use inode::Inode;
-pub(crate) use overlay::extents_in;
-pub use overwrite_mark::{Author, Writer};
+pub(crate) use parts::overlay::extents_in;
+pub use parts::overwrite_mark::{Author, Writer};
 use read_window::ReadWindow;
 pub(crate) use read_window::WindowBudget;
 pub(crate) use room::check_disks;

@@ -1,4 +1,4 @@
-//! Beginning and ending an overwrite, which the namenodes know by its [mark](super::overwrite_mark).
+//! Beginning and ending an overwrite, which the namenodes know by its [mark](super::parts::overwrite_mark).
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use cairn_proto::limits::LEVEL_0_3;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
-use super::overwrite_mark::{Author, Writer};
+use super::parts::overwrite_mark::{Author, Writer};
 use super::{File, Inode};
 
 impl Writer {

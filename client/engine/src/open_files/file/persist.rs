@@ -7,8 +7,8 @@ use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 
-use super::durability::chunk_ends;
 use super::durable::SYNCS_AT_ONCE;
+use super::parts::durability::chunk_ends;
 use crate::data_path::write::Durable;
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;

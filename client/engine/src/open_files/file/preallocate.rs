@@ -1,4 +1,4 @@
-//! Room for `fallocate`: a [claim](super::claim) for the holes of the range. A quota counts the extents of a file, so its room
+//! Room for `fallocate`: a [claim](super::parts::claim) for the holes of the range. A quota counts the extents of a file, so its room
 //! can also be taken for good, with zeros.
 
 use std::ops::Range;

@@ -7,7 +7,7 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use super::overlay::{Content, joined};
+use super::parts::overlay::{Content, joined};
 use super::read_plan::{ChunkRead, Source, coalesce, split};
 use super::read_window::ReadWindow;
 use super::{File, Inode};

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::File;
-use super::overlay::joined;
+use super::parts::overlay::joined;
 use super::read_plan::{LocatedRead, reads_of};
 use super::task::Task;
 use crate::connection::traffic::{for_user, inherit};

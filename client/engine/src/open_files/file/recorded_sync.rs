@@ -13,8 +13,8 @@ use tokio::time::timeout;
 
 use super::Inode;
 use super::descriptor::Descriptor;
-use super::durability::extend_end;
 use super::inode::State;
+use super::parts::durability::extend_end;
 use crate::data_path::write::UnplacedCommit;
 use crate::delegation::{BufferedFile, CommitPath, ReservedCommit};
 use crate::write_back::fate::Content;

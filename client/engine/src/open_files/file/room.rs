@@ -11,7 +11,7 @@ use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode, Result, fs, path};
 use futures::future::BoxFuture;
 
-use super::claim::DISK_MARGIN;
+use super::parts::claim::DISK_MARGIN;
 use super::{File, Inode};
 use crate::data_path::write::{LaneKey, Promise};
 use crate::delegation::BufferedFile;

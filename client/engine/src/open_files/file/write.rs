@@ -12,11 +12,11 @@ use tokio::time::{Instant, timeout};
 
 use super::admit::{Admission, Intent, Permit};
 use super::commit::owned;
-use super::in_flight::{InFlight, backlog};
 use super::inode::State;
 use super::logged::Logged;
 use super::mapped::may_pass;
-use super::overlay::PendingAppend;
+use super::parts::in_flight::{InFlight, backlog};
+use super::parts::overlay::PendingAppend;
 use super::{File, Inode};
 use crate::connection::channel::NO_TIMEOUT;
 use crate::data_path::write::{Append, ChunkRange, FilePosition, Lane, LaneKey, Promise, UnplacedCommit};

@@ -1,34 +1,34 @@
 //! What the commits of a file depend on.
 
 #[derive(Default)]
-pub(super) struct Conditions {
-    /// See [`File::guard`](super::File::guard).
-    pub(super) lock_owner: Option<u64>,
-    /// Commits leave no hole: see [`File::set_sequential`](super::File::set_sequential).
-    pub(super) is_sequential: bool,
-    /// See [`File::expect_size`](super::File::expect_size).
-    pub(super) expected_size: Option<u64>,
+pub(crate) struct Conditions {
+    /// See [`File::guard`](crate::File::guard).
+    pub(crate) lock_owner: Option<u64>,
+    /// Commits leave no hole: see [`File::set_sequential`](crate::File::set_sequential).
+    pub(crate) is_sequential: bool,
+    /// See [`File::expect_size`](crate::File::expect_size).
+    pub(crate) expected_size: Option<u64>,
 }
 
 impl Conditions {
     /// Returns whether the namenode checks a lock or a size.
-    pub(super) fn may_reject(&self) -> bool {
+    pub(crate) fn may_reject(&self) -> bool {
         self.lock_owner.is_some() || self.expected_size.is_some()
     }
 
     /// Returns whether commits depend on earlier ones or on a lock. Such a writer gives up at the first error, and resumes
     /// at the committed size.
-    pub(super) fn is_ordered(&self) -> bool {
+    pub(crate) fn is_ordered(&self) -> bool {
         self.is_sequential || self.may_reject()
     }
 
     /// Returns whether only this writer's bytes can continue the file.
-    pub(super) fn is_only_writer(&self) -> bool {
+    pub(crate) fn is_only_writer(&self) -> bool {
         self.is_sequential && self.lock_owner.is_some() && self.expected_size.is_some()
     }
 
     /// Has the next commit depend on the size that this one has left.
-    pub(super) fn note_committed(&mut self, size: u64) {
+    pub(crate) fn note_committed(&mut self, size: u64) {
         self.expected_size = self.expected_size.and(Some(size));
     }
 }

@@ -492,7 +492,7 @@ pub(crate) fn extents_in(
 }
 
 /// Returns the parts as one; a single part is not copied.
-pub(super) fn joined(mut parts: Vec<Bytes>) -> Bytes {
+pub(crate) fn joined(mut parts: Vec<Bytes>) -> Bytes {
     if parts.len() <= 1 {
         return parts.pop().unwrap_or_default();
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 #[derive(Default)]
-pub(super) struct RangeSet {
+pub(crate) struct RangeSet {
     /// The end of each range, by its start. No two overlap.
     ends: BTreeMap<u64, u64>,
     bytes: u64,

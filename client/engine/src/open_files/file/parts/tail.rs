@@ -15,7 +15,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 
 /// What the writer of a file knows about its tail.
 #[derive(Default)]
-pub(super) struct Tail {
+pub(crate) struct Tail {
     /// Number of calls of [`crate::File::publish`] since the last flush.
     flushes: u32,
     /// The chain that takes no other bytes, because the namenodes may know of a tail in it.
@@ -42,7 +42,7 @@ struct Pause {
 
 impl Tail {
     /// Has a commit of all placed bytes end the present tail, and begin the next one if that is wanted.
-    pub(super) fn prepare(&mut self, commit: &mut fs::FileCommit, inode: u64, lanes: Option<&LanePools>) {
+    pub(crate) fn prepare(&mut self, commit: &mut fs::FileCommit, inode: u64, lanes: Option<&LanePools>) {
         debug_assert!(self.phase == Phase::Absent || self.chain.is_some(), "a tail has its chain");
         commit.ends_tail = self.phase != Phase::Absent;
         let last = commit.extents.last().copied().unwrap_or_default();
@@ -64,7 +64,7 @@ impl Tail {
     }
 
     /// Follows the outcome of a commit.
-    pub(super) fn committed(&mut self, commit: &fs::FileCommit, file: &fs::Attr) {
+    pub(crate) fn committed(&mut self, commit: &fs::FileCommit, file: &fs::Attr) {
         if commit.begins_tail && file.has_tail {
             self.phase = match self.chain {
                 // It was given up meanwhile.
@@ -81,44 +81,44 @@ impl Tail {
     }
 
     /// Leaves the tail to the leader: it may have published bytes that no commit will name.
-    pub(super) fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         // The chain stays closed to other bytes.
         self.chain = None;
         self.phase = Phase::Absent;
     }
 
     /// Sets space aside in the chain of the tail, whose grant is for this file alone.
-    pub(super) fn promise(&self, bytes: u64) -> Option<Promise> {
+    pub(crate) fn promise(&self, bytes: u64) -> Option<Promise> {
         self.chain.as_ref()?.grant_pool()?.promise(bytes)
     }
 
     /// Returns whether the writer publishes its bytes, so that it has a tail or may get one.
-    pub(super) fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         self.flushes > 0
     }
 
     /// Counts a flush. Returns whether there have been enough for a tail.
-    pub(super) fn count_flush(&mut self) -> bool {
+    pub(crate) fn count_flush(&mut self) -> bool {
         self.flushes = self.flushes.saturating_add(1);
         self.flushes > FLUSHES_BEFORE
     }
 
-    pub(super) fn is_absent(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         self.phase == Phase::Absent
     }
 
     /// Returns whether bytes in the tail count as published.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.phase == Phase::Open
     }
 
     /// Returns the chain of the tail while that is open.
-    pub(super) fn open_chain(&self) -> Option<Arc<Chain>> {
+    pub(crate) fn open_chain(&self) -> Option<Arc<Chain>> {
         self.chain.clone().filter(|_| self.is_open())
     }
 
     /// Has the next commit end the tail, and begin none.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.flushes = 0;
         self.end_publishing();
     }

@@ -8,14 +8,14 @@ use cairn_proto::fs;
 use crate::data_path::write::ChunkRange;
 
 /// For each of some chunks, the end of the bytes that are of interest.
-pub(super) type ChunkEnds = BTreeMap<u64, u64>;
+pub(crate) type ChunkEnds = BTreeMap<u64, u64>;
 
-pub(super) fn extend_end(ends: &mut ChunkEnds, chunk: u64, end: u64) {
+pub(crate) fn extend_end(ends: &mut ChunkEnds, chunk: u64, end: u64) {
     let known = ends.entry(chunk).or_default();
     *known = end.max(*known);
 }
 
-pub(super) fn chunk_ends(extents: &[fs::Extent]) -> ChunkEnds {
+pub(crate) fn chunk_ends(extents: &[fs::Extent]) -> ChunkEnds {
     let mut ends = ChunkEnds::new();
     extents
         .iter()
@@ -25,11 +25,11 @@ pub(super) fn chunk_ends(extents: &[fs::Extent]) -> ChunkEnds {
 
 /// What an `fsync` of a file has to wait for.
 #[derive(Default)]
-pub(super) struct Durability {
+pub(crate) struct Durability {
     /// For each chunk with own bytes, the end of those that are not known to be on disk.
-    pub(super) unsynced: ChunkEnds,
+    pub(crate) unsynced: ChunkEnds,
     /// The datanodes have the commits after this number on record.
-    pub(super) last_unrecorded: u64,
+    pub(crate) last_unrecorded: u64,
     /// Committed bytes that are not confirmed to be on disk, whichever client wrote them.
     unconfirmed: Option<Range<u64>>,
     /// Number of times that the range was extended.
@@ -40,14 +40,14 @@ pub(super) struct Durability {
 
 impl Durability {
     /// Notes an open. What other clients have written since the last one may not be on disk.
-    pub(super) fn note_opened(&mut self, foreign_version: u64, size: u64) {
+    pub(crate) fn note_opened(&mut self, foreign_version: u64, size: u64) {
         if self.opened_version.replace(foreign_version) != Some(foreign_version) {
             self.note_unconfirmed(0, size);
         }
     }
 
     /// Records that the committed bytes at `offset` may not be on disk.
-    pub(super) fn note_unconfirmed(&mut self, offset: u64, length: u64) {
+    pub(crate) fn note_unconfirmed(&mut self, offset: u64, length: u64) {
         if length == 0 {
             return;
         }
@@ -57,28 +57,28 @@ impl Durability {
         self.unconfirmed_updates += 1;
     }
 
-    pub(super) fn note_unsynced(&mut self, places: &[ChunkRange]) {
+    pub(crate) fn note_unsynced(&mut self, places: &[ChunkRange]) {
         for place in places {
             extend_end(&mut self.unsynced, place.chunk, place.offset + place.length);
         }
     }
 
-    pub(super) fn is_synced(&self) -> bool {
+    pub(crate) fn is_synced(&self) -> bool {
         self.unconfirmed.is_none() && self.unsynced.is_empty()
     }
 
     /// As [`Durability::is_synced`], but for own bytes in one chunk.
-    pub(super) fn is_synced_beside(&self, chunk: u64) -> bool {
+    pub(crate) fn is_synced_beside(&self, chunk: u64) -> bool {
         self.unconfirmed.is_none() && self.unsynced.keys().all(|other| *other == chunk)
     }
 
     /// Returns what a sync that begins now has to confirm.
-    pub(super) fn unconfirmed(&self) -> Unconfirmed {
+    pub(crate) fn unconfirmed(&self) -> Unconfirmed {
         Unconfirmed { range: self.unconfirmed.clone(), updates: self.unconfirmed_updates }
     }
 
     /// Records that these bytes are on disk, unless the range has been extended since.
-    pub(super) fn confirm(&mut self, synced: &Unconfirmed) {
+    pub(crate) fn confirm(&mut self, synced: &Unconfirmed) {
         if self.unconfirmed_updates == synced.updates {
             self.unconfirmed = None;
         }
@@ -86,7 +86,7 @@ impl Durability {
 }
 
 /// The committed bytes that were not confirmed to be on disk at one moment.
-pub(super) struct Unconfirmed {
-    pub(super) range: Option<Range<u64>>,
+pub(crate) struct Unconfirmed {
+    pub(crate) range: Option<Range<u64>>,
     updates: u64,
 }

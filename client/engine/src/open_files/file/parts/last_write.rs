@@ -5,11 +5,11 @@ use std::time::Duration;
 use cairn_proto::fs;
 use tokio::time::Instant;
 
-pub(super) struct LastWrite {
+pub(crate) struct LastWrite {
     /// Before the first write, those of the first open.
-    pub(super) cred: fs::Cred,
-    pub(super) descriptor: Option<u64>,
-    pub(super) time_ns: i64,
+    pub(crate) cred: fs::Cred,
+    pub(crate) descriptor: Option<u64>,
+    pub(crate) time_ns: i64,
     uncommitted: Option<Uncommitted>,
 }
 
@@ -22,18 +22,18 @@ struct Uncommitted {
 /// The times in a commit.
 #[derive(Debug, Default)]
 pub(crate) struct WriteTimes {
-    pub(super) mtime_ns: Option<i64>,
+    pub(crate) mtime_ns: Option<i64>,
     /// That of the last write.
-    pub(super) time_ns: i64,
+    pub(crate) time_ns: i64,
 }
 
 impl LastWrite {
-    pub(super) fn new(cred: fs::Cred) -> LastWrite {
+    pub(crate) fn new(cred: fs::Cred) -> LastWrite {
         LastWrite { cred, descriptor: None, time_ns: 0, uncommitted: None }
     }
 
     /// Records a change. Returns whether it is the only uncommitted one.
-    pub(super) fn record(&mut self, cred: &fs::Cred, descriptor: u64, time_ns: i64) -> bool {
+    pub(crate) fn record(&mut self, cred: &fs::Cred, descriptor: u64, time_ns: i64) -> bool {
         if self.cred != *cred {
             self.cred = cred.clone();
         }
@@ -43,29 +43,29 @@ impl LastWrite {
         self.uncommitted.replace(Uncommitted { since, mtime_ns: time_ns }).is_none()
     }
 
-    pub(super) fn is_by(&self, descriptor: u64) -> bool {
+    pub(crate) fn is_by(&self, descriptor: u64) -> bool {
         self.descriptor == Some(descriptor)
     }
 
     /// Returns the modification time that the commit sets, while writes are uncommitted.
-    pub(super) fn mtime_ns(&self) -> Option<i64> {
+    pub(crate) fn mtime_ns(&self) -> Option<i64> {
         self.uncommitted.map(|writes| writes.mtime_ns)
     }
 
-    pub(super) fn set_mtime(&mut self, mtime_ns: i64) {
+    pub(crate) fn set_mtime(&mut self, mtime_ns: i64) {
         self.uncommitted = self.uncommitted.map(|writes| Uncommitted { mtime_ns, ..writes });
     }
 
-    pub(super) fn times(&self) -> WriteTimes {
+    pub(crate) fn times(&self) -> WriteTimes {
         WriteTimes { mtime_ns: self.mtime_ns(), time_ns: self.time_ns }
     }
 
-    pub(super) fn dirty_for(&self) -> Duration {
+    pub(crate) fn dirty_for(&self) -> Duration {
         self.uncommitted.map_or(Duration::ZERO, |writes| writes.since.elapsed())
     }
 
     /// Restarts the age of the writes that a commit has left. `is_clean`: there are none.
-    pub(super) fn note_commit(&mut self, is_clean: bool) {
+    pub(crate) fn note_commit(&mut self, is_clean: bool) {
         let left = self.uncommitted.filter(|_| !is_clean);
         self.uncommitted = left.map(|writes| Uncommitted { since: Instant::now(), ..writes });
     }

@@ -4,16 +4,16 @@ use super::write_run::WriteRun;
 use crate::data_path::write::OwnLanes;
 
 #[derive(Default)]
-pub(super) struct WritePattern {
-    pub(super) own_lanes: Option<OwnLanes>,
-    pub(super) write_run: WriteRun,
+pub(crate) struct WritePattern {
+    pub(crate) own_lanes: Option<OwnLanes>,
+    pub(crate) write_run: WriteRun,
     sequential_bytes: u64,
     last_end: u64,
 }
 
 impl WritePattern {
     /// Notes a buffered write. Returns whether it continues the last one.
-    pub(super) fn note_write(&mut self, at: u64, length: u64) -> bool {
+    pub(crate) fn note_write(&mut self, at: u64, length: u64) -> bool {
         debug_assert!(length > 0, "an empty write is not buffered");
         let is_sequential = std::mem::replace(&mut self.last_end, at + length) == at;
         if is_sequential {
@@ -26,12 +26,12 @@ impl WritePattern {
     }
 
     /// Returns the bytes of the latest writes that each have continued the one before.
-    pub(super) fn sequential_bytes(&self) -> u64 {
+    pub(crate) fn sequential_bytes(&self) -> u64 {
         self.sequential_bytes
     }
 
     /// Notes a flush or a close.
-    pub(super) fn note_flush(&mut self) {
+    pub(crate) fn note_flush(&mut self) {
         self.own_lanes = None;
         self.write_run = WriteRun::default();
     }

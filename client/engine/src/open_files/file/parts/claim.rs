@@ -17,12 +17,12 @@ use crate::quota::QuotaClaim;
 const MARGIN: (u64, u64) = (16 << 10, 1 << 20);
 
 /// Bytes by which the new content of a rewrite may be longer than the old, on the disks.
-pub(super) const DISK_MARGIN: u64 = 64 << 10;
+pub(crate) const DISK_MARGIN: u64 = 64 << 10;
 
 /// The overlapping rewrites of a file. Each may write as much as the longest content that one of them has replaced: what a later
 /// one finds in the file is no measure of that.
 #[derive(Default)]
-pub(super) struct RewriteRoom {
+pub(crate) struct RewriteRoom {
     /// The descriptors that have emptied the file, or are about to.
     pub descriptors: BTreeSet<u64>,
     /// The bytes of that content, and the room for the new one below the quotas.
@@ -32,7 +32,7 @@ pub(super) struct RewriteRoom {
 
 /// The claim of one open file.
 #[derive(Default)]
-pub(super) struct Claim {
+pub(crate) struct Claim {
     /// The ranges for which the quotas had room.
     pub below_quota: RangeSet,
     /// Those of them that are not in the usage yet: neither written, nor filled with zeros.

@@ -2,7 +2,7 @@
 
 use crate::quota::Report;
 
-pub(super) enum QuotaLookup {
+pub(crate) enum QuotaLookup {
     Unasked,
     /// The first question is about this directory.
     CreatedIn(u64),
@@ -10,7 +10,7 @@ pub(super) enum QuotaLookup {
 }
 
 impl QuotaLookup {
-    pub(super) fn report(&self) -> Option<&Report> {
+    pub(crate) fn report(&self) -> Option<&Report> {
         match self {
             QuotaLookup::Reported(report) => Some(report),
             _ => None,
@@ -18,7 +18,7 @@ impl QuotaLookup {
     }
 
     /// Returns the directory only once: the file may move.
-    pub(super) fn take_directory(&mut self) -> Option<u64> {
+    pub(crate) fn take_directory(&mut self) -> Option<u64> {
         let QuotaLookup::CreatedIn(directory) = *self else { return None };
         *self = QuotaLookup::Unasked;
         Some(directory)

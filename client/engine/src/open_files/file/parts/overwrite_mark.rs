@@ -28,13 +28,13 @@ pub enum Author {
 pub struct Writer {
     /// Who it is.
     pub author: Author,
-    pub(super) descriptor: u64,
+    pub(crate) descriptor: u64,
     serial: u64,
 }
 
 /// The mark that keeps copiers from a file while this client overwrites it. Messages have it as `in_rewrite`.
 #[derive(Default)]
-pub(super) struct OverwriteMark {
+pub(crate) struct OverwriteMark {
     /// By descriptor and author.
     writers: BTreeMap<(u64, Author), Writer>,
     /// Some of their bytes may be uncommitted.
@@ -49,73 +49,73 @@ pub(super) struct OverwriteMark {
 
 impl OverwriteMark {
     /// Sets the flags of a commit. `leaves_bytes`: it lacks some of the writes so far.
-    pub(super) fn flag(&mut self, commit: &mut fs::FileCommit, leaves_bytes: impl FnOnce() -> bool) {
+    pub(crate) fn flag(&mut self, commit: &mut fs::FileCommit, leaves_bytes: impl FnOnce() -> bool) {
         commit.continues_rewrite = !self.writers.is_empty() || self.has_bytes && leaves_bytes();
         self.is_marked |= commit.continues_rewrite;
         commit.ends_rewrite = self.is_marked && !commit.continues_rewrite && !commit.extents.is_empty();
     }
 
     /// Notes that all writes so far are set aside for a commit in a reserved place.
-    pub(super) fn reserve(&mut self) {
+    pub(crate) fn reserve(&mut self) {
         self.is_marked |= !self.writers.is_empty();
     }
 
     /// Whether the namenodes may have the mark, or will get it.
-    pub(super) fn is_marked(&self) -> bool {
+    pub(crate) fn is_marked(&self) -> bool {
         self.is_marked
     }
 
     /// Notes that the namenodes have the mark, or will get it. Returns whether that was known.
-    pub(super) fn note_marked(&mut self) -> bool {
+    pub(crate) fn note_marked(&mut self) -> bool {
         std::mem::replace(&mut self.is_marked, true)
     }
 
     /// Notes that the namenodes have been told of the end.
-    pub(super) fn note_unmarked(&mut self) {
+    pub(crate) fn note_unmarked(&mut self) {
         self.is_marked = false;
     }
 
-    pub(super) fn writers(&self) -> Vec<Writer> {
+    pub(crate) fn writers(&self) -> Vec<Writer> {
         self.writers.values().copied().collect()
     }
 
     /// Whether the overwrite is over, and the namenodes have to be told.
-    pub(super) fn is_end_due(&self) -> bool {
+    pub(crate) fn is_end_due(&self) -> bool {
         self.is_marked && self.writers.is_empty()
     }
 
     /// Until the result is dropped, no flush or close ends the mark: further pieces of a write may follow.
-    pub(super) fn begin_call(&self) -> Arc<()> {
+    pub(crate) fn begin_call(&self) -> Arc<()> {
         Arc::clone(&self.calls)
     }
 
-    pub(super) fn note(&mut self, descriptor: u64, author: Author) {
+    pub(crate) fn note(&mut self, descriptor: u64, author: Author) {
         self.serial += 1;
         self.has_bytes = true;
         let writer = Writer { author, descriptor, serial: self.serial };
         self.writers.insert((descriptor, author), writer);
     }
 
-    pub(super) fn end(&mut self, is_finished: impl Fn(&Writer) -> bool) {
+    pub(crate) fn end(&mut self, is_finished: impl Fn(&Writer) -> bool) {
         self.writers.retain(|_, writer| !is_finished(writer));
     }
 
     /// Notes a flush or a sync.
-    pub(super) fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         if Arc::strong_count(&self.calls) == 1 {
             self.end(|writer| writer.author == Author::Library);
         }
     }
 
     /// Notes the close of a descriptor.
-    pub(super) fn close(&mut self, descriptor: u64) {
+    pub(crate) fn close(&mut self, descriptor: u64) {
         if self.writers.contains_key(&(descriptor, Author::Library)) {
             self.flush();
         }
     }
 
     /// Notes a commit after which nothing is uncommitted.
-    pub(super) fn settle(&mut self, commit: &fs::FileCommit) {
+    pub(crate) fn settle(&mut self, commit: &fs::FileCommit) {
         self.has_bytes = !self.writers.is_empty();
         self.is_marked &= !commit.ends_rewrite;
     }

@@ -5,7 +5,7 @@ use cairn_proto::limits::MAX_PAYLOAD;
 
 use super::{Content, Overlay, extents_in, push_merged};
 use crate::data_path::write::ChunkRange;
-use crate::open_files::file::last_write::WriteTimes;
+use crate::open_files::file::parts::last_write::WriteTimes;
 
 /// The commit of a close.
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Writes that each took a commit, with no flush, no pause and no other client's write between them. The last shows in a
 /// *position*: the end of the file for appends, and the version of the last foreign change for direct writes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct WriteRun {
+pub(crate) struct WriteRun {
     count: u64,
     /// Where and when the last one has ended.
     last: Option<(u64, Instant)>,
@@ -22,7 +22,7 @@ pub(super) struct WriteRun {
 
 impl WriteRun {
     /// Records a write that led from one position to another, and took this time.
-    pub(super) fn record(&mut self, positions: Range<u64>, time: Range<Instant>) {
+    pub(crate) fn record(&mut self, positions: Range<u64>, time: Range<Instant>) {
         let follows =
             self.last.is_some_and(|(end, at)| end == positions.start && time.start <= at + MAX_PAUSE);
         self.count = if follows { self.count + 1 } else { 1 };
@@ -30,7 +30,7 @@ impl WriteRun {
     }
 
     /// Returns whether to ask before the next write, at `position`. A request that fails is repeated when the run is twice as long.
-    pub(super) fn earns_delegation(&self, position: u64) -> bool {
+    pub(crate) fn earns_delegation(&self, position: u64) -> bool {
         self.count >= MIN_WRITES
             && self.count.is_power_of_two()
             && self.last.is_some_and(|(end, _)| end == position)
