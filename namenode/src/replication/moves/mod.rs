@@ -3,6 +3,9 @@
 //! A move is a copy ([`order_move`]), after which repair removes the replica that has become surplus. Each reason to move is a job
 //! in [`Moves`]: [`class_moves`] for storage classes, which [`aging`] changes, and [`balancer`] for full datanodes. Decommissioning
 //! needs no job: to repair, the replicas on a leaving datanode do not count.
+//!
+//! A job asks for its chunks in `round/request.rs`, orders copies in [`Moves::step`], and names the replica that is to go in
+//! [`Moves::source_of`].
 
 pub mod aging;
 mod balancer;
@@ -59,6 +62,11 @@ impl Moves {
         };
         let view = chunk.filter(may_move).map(|chunk| chunk.view);
         self.class_moves.update(id, view, &replicas.registry.nodes, now.ms);
+    }
+
+    /// Returns the datanode that is to give up its replica after a move. Without one, repair chooses by placement and class.
+    pub fn source_of(&self, chunk: u64) -> Option<u32> {
+        self.balancer.source_of(chunk)
     }
 
     /// Orders the moves that the scheduler admits.

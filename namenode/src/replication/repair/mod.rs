@@ -1,8 +1,10 @@
 //! Repair: gives each chunk the replicas that it should have.
 //!
 //! A scan reads the chunk's record, and the planner evaluates it into the queue. [`copies`] orders what it lacks, and [`removals`]
-//! what it has too many of. An open chunk is repaired only once it is sealed, so [`tails`] and [`commit_recovery`] end the chains
-//! of silent writers. The lost part of a stripe is computed instead of copied, by the job that forms stripes in `space/`.
+//! what it has too many of. An open chunk is repaired only once it is sealed, so [`Repair::end_short_chains`] ends the write
+//! chains that lack replicas. [`tails`] and [`commit_recovery`] end others, for waiting requests and for silent sessions.
+//!
+//! The lost part of a stripe is computed instead of copied, by the job that forms stripes in `space/`.
 
 mod at_risk;
 mod audit;

@@ -54,11 +54,11 @@ pub fn end(leader: &mut LeaderState, mut read: Reading, answered: Vec<(u64, u32)
     // Before new work, which can then have the budgets and the replicas of the overdue.
     time_out_orders(leader, now.ms);
 
-    // Seals, checks and deletions are cheap, and transfers wait for them. Their orders also mark their replicas as busy.
+    // Seals, checks and deletions need no budget for transfers. Their orders keep transfers away from their replicas.
     order_upkeep(leader, now.ms);
     order_transfers(leader, &read, now.ms);
 
-    // A chunk has one proposal at a time, and these are the least urgent.
+    // Only one proposal about a whole chunk is pending at a time, and these are the least urgent.
     leader.replicas.record_classes(&leader.meta, now.ms);
     leader.moves.reviews.step(&mut leader.replicas, &leader.space.compactor, &read.due, now.ms);
 
@@ -193,7 +193,7 @@ fn order_upkeep(leader: &mut LeaderState, now_ms: u64) {
     repair.end_short_chains(replicas, now_ms);
 
     // Removals queue the checks that they need, so they come before the queues are sent.
-    repair.remove_replicas(replicas, |chunk| moves.balancer.source_of(chunk), now_ms);
+    repair.remove_replicas(replicas, |chunk| moves.source_of(chunk), now_ms);
     dispatch(replicas, now_ms);
 
     inventory_calls.step(replicas, meta, now_ms);

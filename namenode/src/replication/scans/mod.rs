@@ -1,9 +1,10 @@
 //! Decides which chunk records a round reads ([`reading`] reads them).
 //!
-//! Each job has a scan that goes again and again through the chunks that may have work for it, a slice in each round, in the
+//! Most jobs have a scan that goes again and again through the chunks that may have work for it, a slice in each round, in the
 //! order of ids: those that the index of the state machine lists, those on datanodes that are away, and those that the job
 //! remembers. So a pass takes time by the work that there is, and nothing is lost if a round fails or the leader changes.
-//! The audit goes slowly through all chunks. While a cluster has no index, the other scans do so, too.
+//! The audit goes through all chunks, slowly unless repair is catching up.
+//! While a cluster has no index, the other scans do so, too.
 
 pub mod reading;
 

@@ -1,7 +1,8 @@
 //! Jobs that free space.
 //!
 //! [`purges`] deletes chunks that no file uses, and [`compaction`] rewrites those of which files use little. [`stripes`] replaces
-//! replicas by parity, and [`dissolution`] ends that. [`reclaim`] has writers wait for all of these when the disks are full.
+//! replicas by parity and restores lost parts, and [`dissolution`] ends a stripe. [`reclaim`] has writers wait for all of these
+//! when the disks are full.
 
 pub mod compaction;
 mod dissolution;

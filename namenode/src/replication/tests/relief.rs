@@ -170,7 +170,7 @@ async fn a_writer_waits_for_what_was_removed_before_it_asked() {
             let meta = Meta { live_bytes, ..Meta::default() };
             let range = ScannedRange { from: 0, next: 0, ids: chunks.iter().map(|(id, _)| *id).collect() };
             let garbage = Vec::from_iter(chunks.iter().map(|(_, chunk)| (&chunk.replicas[..], chunk.length)));
-            reclaim.count_range((GarbageKind::Dead, &range), &garbage, (&meta, &leader.replicas), now_ms);
+            reclaim.count_range(GarbageKind::Dead, &range, &garbage, &meta, &leader.replicas, now_ms);
             passes += 1;
             let stats = FsStats { live_bytes, ..FsStats::default() };
             let chosen = reclaim.choose(&leader.replicas, passes, &request, &stats, now_ms);
