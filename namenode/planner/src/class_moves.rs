@@ -57,7 +57,8 @@ impl ChunkView {
     }
 }
 
-/// Returns the next step for a sealed chunk; `None` if it is on its classes, or if repair comes first.
+/// Returns the next step for a sealed chunk; `None` if it is as close to its classes as its stripe allows, or if repair
+/// comes first.
 pub fn next_step(chunk: &ChunkView, nodes: &Nodes) -> Option<Step> {
     if chunk.classes.is_any() || !chunk.live {
         return None;
@@ -99,7 +100,17 @@ pub fn next_step(chunk: &ChunkView, nodes: &Nodes) -> Option<Step> {
     let possible = unmet.into_iter().find(|class| {
         places(chunk, nodes, *class, |_, node| takes(node, *class, chunk.length)).next().is_some()
     });
-    Some(possible.map_or_else(|| Step::Blocked(first, obstacle(chunk, nodes, first)), Step::Copy))
+    possible.map(Step::Copy).or_else(|| blocked(chunk, nodes, first))
+}
+
+/// Returns [`Step::Blocked`], unless only its former stripe holds a replica back: the cluster lacks nothing then.
+fn blocked(chunk: &ChunkView, nodes: &Nodes, class: StorageClass) -> Option<Step> {
+    let found = obstacle(chunk, nodes, class);
+    let is_held_by_stripe = found == Obstacle::Datanodes
+        && chunk.wanted > 1
+        && obstacle(&ChunkView { avoid: Vec::new(), ..chunk.clone() }, nodes, class) != found;
+
+    (!is_held_by_stripe).then_some(Step::Blocked(class, found))
 }
 
 /// Plans the copy for [`Step::Copy`]; `None` while the filters accept no source or no target.
@@ -153,7 +164,8 @@ fn places<'a>(
     let movable = chunk.movable_to(class, nodes);
     nodes.iter().map(|(to, node)| (*to, node)).filter(move |&(to, node)| {
         may(to, node)
-            && chunk.has_nothing_on(to)
+            && !chunk.replicas.contains(&to)
+            && !chunk.dropping.contains(&to)
             && movable.iter().any(|from| keeps_spread(chunk, nodes, *from, to))
     })
 }
@@ -170,10 +182,12 @@ fn keeps_spread(chunk: &ChunkView, nodes: &Nodes, from: u32, to: u32) -> bool {
     let mut parts = chunk.avoid.clone();
     parts.retain(|node| is_live(nodes, *node));
 
+    // The stripe relies on one replica that is apart from its other parts. Further ones can be anywhere.
+    let keeps_stripe = rest.iter().any(|node| !chunk.avoid.contains(node))
+        || (!chunk.avoid.contains(&to) && is_no_closer_to(&parts));
+
     let excess = |holders: &[u32]| misplacement::excess(chunk, nodes, holders);
-    is_no_closer_to(&rest)
-        && is_no_closer_to(&parts)
-        && excess(&[&rest[..], &[to]].concat()) <= excess(&holders)
+    is_no_closer_to(&rest) && keeps_stripe && excess(&[&rest[..], &[to]].concat()) <= excess(&holders)
 }
 
 fn is_live(nodes: &Nodes, node: u32) -> bool {
@@ -191,6 +205,7 @@ mod tests {
 
     use super::*;
     use crate::chunk_health::OtherPart;
+    use crate::lost_part::occupied_for_replicated;
 
     const SSD: StorageClass = StorageClass::SSD;
     const HDD: StorageClass = StorageClass::HDD;
@@ -238,6 +253,46 @@ mod tests {
         assert_eq!(without(&[1]).class_to_add(&nodes, &[]), SSD);
         assert_eq!(without(&[2]).class_to_add(&nodes, &[]), HDD);
         assert_eq!(without(&[1, 2]).class_to_add(&nodes, &[SSD]), HDD);
+    }
+
+    /// Moves a chunk with three replicas to `ssd`, while each of `parts` has another part of its stripe. Datanodes 1 to 3
+    /// have that class. Returns where the replicas come to rest.
+    fn return_to_ssd(replicas: [u32; 3], parts: &[u32]) -> Vec<u32> {
+        let nodes = Node::with_classes(&[&[SSD], &[SSD], &[SSD], &[HDD], &[HDD], &[HDD], &[HDD]]);
+        let coding = Coding::new(parts.len() as u32, 1).unwrap().number();
+        let others = Vec::from_iter(parts.chunks(1));
+        let class_of = |node: &u32| (*node, nodes[node].classes[0].class);
+
+        let mut replicas = replicas.to_vec();
+        for seed in 0..10 {
+            let part = |good: &&[u32]| OtherPart { good: good.to_vec(), ..OtherPart::default() };
+            let view = ChunkView {
+                stripe: Some(Stripe { coding, ..Stripe::default() }),
+                avoid: occupied_for_replicated(&replicas, &others, |_, _| true).concat(),
+                others: others.iter().map(part).collect(),
+                replicas: replicas.clone(),
+                replica_classes: replicas.iter().map(class_of).collect(),
+                ..chunk("ssd", &[HDD; 3])
+            };
+
+            if let Some(surplus) = evaluate(&view, &nodes).surplus {
+                replicas.retain(|node| *node != surplus);
+            } else if let Some(step) = next_step(&view, &nodes) {
+                assert_eq!(step, Step::Copy(SSD));
+                replicas.push(plan_copy(1, &view, &nodes, SSD, seed, &|_| true, &|_| true).unwrap().target);
+            } else {
+                replicas.sort_unstable();
+                return replicas;
+            }
+        }
+        panic!("the replicas keep moving: {replicas:?}");
+    }
+
+    #[test]
+    fn a_chunk_that_wants_replicas_again_joins_other_parts_with_all_but_one() {
+        assert_eq!(return_to_ssd([4, 5, 6], &[1, 2]), [1, 2, 3]);
+        assert_eq!(return_to_ssd([3, 4, 5], &[1, 2, 4, 5]), [1, 2, 3]);
+        assert_eq!(return_to_ssd([1, 4, 5], &[1, 2, 3, 4])[2], 5, "the stripe relies on this one");
     }
 
     #[test]

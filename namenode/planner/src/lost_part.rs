@@ -56,6 +56,23 @@ pub fn occupied(own: &[u32], others: &[&[u32]], is_good: impl Fn(usize, u32) -> 
     occupied
 }
 
+/// As [`occupied`], for a part whose files want replicas, of which the good ones are on `own`. The stripe relies on only one
+/// of them, so the other parts keep nothing from it while it has two datanodes that it could have to itself.
+pub fn occupied_for_replicated(
+    own: &[u32],
+    others: &[&[u32]],
+    is_good: impl Fn(usize, u32) -> bool,
+) -> Vec<Vec<u32>> {
+    let beside = |own: &[u32]| occupied(own, others, &is_good);
+    let homes = Vec::from_iter(own.iter().copied().filter(|node| !beside(&[*node]).concat().contains(node)));
+
+    match homes.len() {
+        0 => beside(own),
+        1 => beside(&homes),
+        _ => vec![Vec::new(); others.len()],
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,6 +84,15 @@ mod tests {
         assert_eq!(occupied(&[1], &others, |_, _| true), [[2], [1], [5]]);
         assert_eq!(occupied(&[1], &others, |_, node| node != 2 && node != 5), [vec![3], vec![1], vec![5, 6]]);
         assert_eq!(occupied(&[5, 6], &others, |_, _| true)[2], [5, 6], "it has no other place");
+    }
+
+    #[test]
+    fn a_replicated_part_needs_only_one_datanode_to_itself() {
+        let avoided =
+            |own: &[u32], others: &[&[u32]]| occupied_for_replicated(own, others, |_, _| true).concat();
+        assert!(avoided(&[1, 3, 4], &[&[1], &[2]]).is_empty());
+        assert_eq!(avoided(&[1, 2, 4], &[&[1], &[2]]), [1, 2]);
+        assert!(avoided(&[1, 2, 3], &[&[1, 2, 3], &[1]]).is_empty(), "two such parts share their datanodes");
     }
 
     #[test]

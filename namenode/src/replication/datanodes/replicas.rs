@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_planner::backoff::Backoff;
 use cairn_planner::chunk_health::{ChunkView, OtherPart};
 use cairn_planner::garbage::UncommittedChunks;
-use cairn_planner::lost_part::occupied;
+use cairn_planner::lost_part::{occupied, occupied_for_replicated};
 use cairn_planner::repair::InFlightCopies;
 use cairn_planner::scheduler::Scheduler;
 use cairn_proto::control::{
@@ -121,12 +121,17 @@ impl Replicas {
                 length: part.length,
             });
         }
-        let is_good = |part: usize, node: u32| {
-            let stays =
-                self.registry.nodes.get(&node).is_some_and(|node| node.is_present() && !node.is_leaving());
-            stays && view.others[part].good.contains(&node)
+        let stays = |node: u32| {
+            self.registry.nodes.get(&node).is_some_and(|node| node.is_present() && !node.is_leaving())
         };
-        let occupied = occupied(&record.replicas, &all, is_good);
+        let is_good = |part: usize, node: u32| stays(node) && view.others[part].good.contains(&node);
+        let occupied = if view.wanted > 1 {
+            let mut own = record.replicas.clone();
+            own.retain(|node| stays(*node) && !view.bad.contains(node));
+            occupied_for_replicated(&own, &all, is_good)
+        } else {
+            occupied(&record.replicas, &all, is_good)
+        };
         (view.avoid, view.earlier) = (occupied.concat(), occupied[..earlier].concat());
         if view.others.len() + 1 < chunks.len() {
             view.others.clear();
