@@ -56,6 +56,9 @@ pub async fn largest(
             let measured = directories.map_ok(|entry| measure(client, entry.path, entry.attr));
             let mut measured = std::pin::pin!(measured.try_buffered(AT_ONCE));
             while let Some(next) = measured.next().await {
+                if next.as_ref().is_err_and(PathError::is_gone) {
+                    continue;
+                }
                 let Some(next) = client.report.ok(next) else { continue };
                 candidates.insert((next.usage.bytes, next.usage.names, Reverse(next.attr.number)), next);
                 if candidates.len() > count {

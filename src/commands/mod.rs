@@ -73,10 +73,10 @@ where
 {
     let apply = |found| {
         let entry = client.report.ok(found).filter(|entry: &Entry| !entry.attr.is_symlink());
-        let changing = entry.map(|entry| (change(&entry.path, entry.attr), entry.path));
+        let changing = entry.map(|entry| (change(&entry.path, entry.attr), entry));
         async move {
-            if let Some((changing, path)) = changing {
-                client.report.ok(changing.await.at(&path));
+            if let Some((changing, entry)) = changing {
+                entry.outcome(client, changing.await.at(&entry.path));
             }
         }
     };

@@ -61,7 +61,7 @@ pub async fn setfacl(client: &Client, request: &Request) -> Result<()> {
         let spec = if entry.attr.is_dir() { &spec } else { &for_files };
         // A link has no list, and one that a walk has found may lead out of the tree.
         if !entry.attr.is_symlink() {
-            client.report.ok(change_lists(client, &entry.attr, option, spec).await.at(&entry.path));
+            entry.outcome(client, change_lists(client, &entry.attr, option, spec).await.at(&entry.path));
         }
     }
     Ok(())

@@ -165,7 +165,7 @@ pub async fn setrep(client: &Client, request: &Request) -> Result<()> {
         }
         let set = replication::set(client.cluster(), client.cred(), &(&entry.attr).into(), wanted).await;
         let path = output::path(&entry.path).to_string();
-        match client.report.ok(set.at(&entry.path)) {
+        match entry.outcome(client, set.at(&entry.path)) {
             Some(true) => {
                 output::print_line(format!("Replication {wanted} set: {path}"))?;
                 changed.extend(request.has("w").then_some(entry));

@@ -112,7 +112,7 @@ impl Stream for ReadDir {
 }
 
 /// A stream of the start and of all that lies below it: each directory before its entries, and these in the byte order of
-/// their names. Symbolic links are returned, never followed.
+/// their names. Symbolic links are returned, never followed. A directory that vanishes below the start has no entries.
 pub struct Walk {
     engine: cairn_engine::filesystem::Walk,
 }
@@ -163,7 +163,7 @@ pub struct WalkError {
 convert_fields!(cairn_engine::filesystem::WalkError => WalkError { path, error });
 
 impl WalkError {
-    /// Whether the directory was removed during the walk.
+    /// Whether the directory was removed during the walk. Only the start fails in this way.
     pub fn is_removed(&self) -> bool {
         matches!(self.error.code, ErrorCode::NotFound | ErrorCode::Stale)
     }

@@ -147,13 +147,15 @@ impl Visitor<'_> {
             Action::Printf(number) => {
                 let (format, client) = (&self.search.formats[number], self.client);
                 let link = match format.has_link() && entry.attr.is_symlink() {
-                    true => client.report.ok(client.files.read_link(&entry.attr).await.at(&entry.path)),
+                    true => entry.outcome(client, client.files.read_link(&entry.attr).await.at(&entry.path)),
                     false => None,
                 };
                 self.out.write_all(&format.filled(entry, &link.unwrap_or_default(), &mut self.names))?;
             }
             Action::Delete => {
-                return Ok(self.client.report.ok(self.deletion.remove(self.client, entry).await).is_some());
+                return Ok(entry
+                    .outcome(self.client, self.deletion.remove(self.client, entry).await)
+                    .is_some());
             }
             Action::Prune => {}
         }

@@ -38,6 +38,15 @@ impl Entry {
         }
     }
 
+    /// Returns the value of an operation on the entry, or reports its failure. An entry that was found, and not named, may
+    /// have vanished since: that is no failure.
+    pub fn outcome<T>(&self, client: &Client, result: Result<T, PathError>) -> Option<T> {
+        match result {
+            Err(error) if self.depth > 0 && error.is_gone() => None,
+            result => client.report.ok(result),
+        }
+    }
+
     /// Whether it is an unfinished copy.
     fn is_draft(&self) -> bool {
         !self.attr.is_dir() && filesystem::is_draft_name(self.path.name().unwrap_or_default())

@@ -25,7 +25,7 @@ pub struct WalkError {
 }
 
 impl WalkError {
-    /// Whether the directory was removed during the walk.
+    /// Whether the directory was removed during the walk. Only the start fails in this way.
     pub fn is_removed(&self) -> bool {
         matches!(self.error.code, ErrorCode::NotFound | ErrorCode::Stale)
     }
@@ -46,7 +46,7 @@ impl From<WalkError> for io::Error {
 }
 
 /// A stream of the start and of all that lies below it: each directory before its entries, and these in the byte order of
-/// their names. Symbolic links are returned, never followed.
+/// their names. Symbolic links are returned, never followed. A directory that vanishes below the start has no entries.
 #[derive(Debug)]
 pub struct Walk {
     files: FileSystem,
@@ -169,7 +169,10 @@ impl Stream for Walk {
                     return Poll::Ready(Some(Ok(entry)));
                 }
                 Some(Err(error)) => {
-                    return Poll::Ready(Some(Err(WalkError { path: level.listing.path.clone(), error })));
+                    let failure = WalkError { path: level.listing.path.clone(), error };
+                    if walk.levels.len() == 1 || !failure.is_removed() {
+                        return Poll::Ready(Some(Err(failure)));
+                    }
                 }
                 None => drop(walk.levels.pop()),
             }

@@ -150,7 +150,6 @@ async fn apply(files: &FileSystem, top: Metadata, policy: Protection) -> Result<
                 followers.push((Location::from(entry.metadata()), adapted(policy, entry.metadata())));
             }
             Ok(_) => walk.prune(),
-            Err(error) if error.is_removed() => {}
             Err(error) => return Err(error.error),
         }
     }
