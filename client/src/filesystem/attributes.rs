@@ -114,4 +114,10 @@ impl FileSystem {
     pub async fn set_storage_policy(&self, at: impl Into<Location>, policy: StoragePolicy) -> Result<()> {
         self.engine.set_storage_policy(at.into().engine, policy.engine).await.convert()
     }
+
+    /// As [`FileSystem::set_storage_policy`], and also for all that exists below a directory, as `cairn policy set` does. It
+    /// stops at the first failure, and can be repeated.
+    pub async fn set_storage_policy_all(&self, at: impl Into<Location>, policy: StoragePolicy) -> Result<()> {
+        self.engine.set_storage_policy_all(at.into().engine, policy.engine).await.convert()
+    }
 }

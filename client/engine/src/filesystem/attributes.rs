@@ -9,10 +9,15 @@ use bytes::Bytes;
 use cairn_proto::policy::Policy;
 use cairn_proto::protection::Protection;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::{StreamExt, TryStreamExt};
 
-use super::{FileSystem, Location, Metadata, bytes_of};
+use super::removal::is_gone;
+use super::{DirEntry, FileSystem, FileType, Location, Metadata, bytes_of};
 use crate::types::messages::by_number;
 use crate::types::metadata::nanoseconds;
+
+/// Number of entries of a tree whose policy is set at the same time.
+const POLICIES_IN_FLIGHT: usize = 64;
 
 /// What a user wants to do with a file. `|` combines them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,5 +143,26 @@ impl FileSystem {
             policy = policy.for_files(self.cluster.fs_stats().await?.default_replication);
         }
         self.cluster.set_storage_policy(&self.cred, at, policy).await.map(drop)
+    }
+
+    /// As [`FileSystem::set_storage_policy`], and also for all that exists below a directory. It stops at the first failure.
+    pub async fn set_storage_policy_all(&self, at: impl Into<Location>, policy: Policy) -> Result<()> {
+        let top = self.metadata(at).await?;
+        self.set_storage_policy(&top, policy).await?;
+
+        let for_files = policy.for_files(self.cluster.fs_stats().await?.default_replication);
+        let change = |entry: DirEntry| async move {
+            let policy = match entry.file_type() {
+                FileType::Directory => policy,
+                FileType::File => for_files,
+                _ => return Ok(()),
+            };
+            match self.set_storage_policy(entry.metadata(), policy).await {
+                Err(error) if is_gone(&error) => Ok(()),
+                result => result,
+            }
+        };
+        let below = self.walk_from(&top, top).skip(1).map_err(|failure| failure.error);
+        below.try_for_each_concurrent(POLICIES_IN_FLIGHT, change).await
     }
 }

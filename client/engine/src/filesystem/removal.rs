@@ -319,6 +319,6 @@ impl FileSystem {
     }
 }
 
-fn is_gone(error: &Error) -> bool {
+pub(super) fn is_gone(error: &Error) -> bool {
     matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale)
 }

@@ -309,6 +309,41 @@ async fn a_walk_goes_on_after_a_closed_directory_and_enters_one_that_its_caller_
 }
 
 #[tokio::test]
+async fn a_walk_skips_what_has_vanished_below_its_start() {
+    let servers = Servers::start().await;
+    let files = servers.connect(0).await;
+    for name in ["t/a", "t/b", "t/c/in", "empty"] {
+        files.create_dir_all(name).await.unwrap();
+    }
+
+    let mut walk = files.walk("t").await.unwrap().read_ahead(0);
+    while walk.next_entry().await.unwrap().unwrap().path() != Path::new("t/a") {}
+    files.remove_dir("t/b").await.unwrap();
+    assert_eq!(paths(walk, "").await, ["t/b", "t/c", "t/c/in"]);
+
+    let walk = files.walk("empty").await.unwrap();
+    files.remove_dir("empty").await.unwrap();
+    assert_eq!(paths(walk, "").await, ["empty", "!empty"]);
+}
+
+#[tokio::test]
+async fn the_policy_of_a_tree_reaches_all_below_it_but_follows_no_link() {
+    let servers = Servers::start().await;
+    let files = servers.connect(0).await;
+    files.create_dir_all("t/sub").await.unwrap();
+    files.write("t/sub/f", "").await.unwrap();
+    files.write("outside", "").await.unwrap();
+    files.symlink("/outside", "t/link").await.unwrap();
+
+    let policy: crate::Policy = "2x@hdd".parse().unwrap();
+    files.set_storage_policy_all("t", policy).await.unwrap();
+    for path in ["t", "t/sub", "t/sub/f"] {
+        assert_eq!(files.metadata(path).await.unwrap().storage_policy(), policy, "{path}");
+    }
+    assert_ne!(files.metadata("outside").await.unwrap().storage_policy(), policy);
+}
+
+#[tokio::test]
 async fn a_listing_has_all_pages() {
     let servers = Servers::start().await;
     let files = servers.connect(0).await;
