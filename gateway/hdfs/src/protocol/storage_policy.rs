@@ -2,14 +2,13 @@
 //!
 //! A name selects the classes of the first tier. Protection and aging stay as they are.
 
-use cairn_engine::filesystem::Location;
+use cairn_engine::filesystem::{DirEntry, Location};
 use cairn_engine::{Cluster, FileSystem, Metadata, Protection, User};
 use cairn_proto::fs::{Attr, Classes, Cred, FileKind};
 use cairn_proto::policy::Policy;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::{Error, ErrorCode, snapshot};
-use futures::StreamExt;
-use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt};
 
 use super::Hdfs;
 use super::erasure_coding::is_mirror;
@@ -23,7 +22,7 @@ const ARCHIVE: StorageClass = StorageClass::from_number(16_817_065_833);
 /// The id in the status of an inode without a storage policy.
 const UNSPECIFIED: u32 = 0;
 /// Number of files whose policy is changed at the same time.
-const BATCH: usize = 128;
+const IN_FLIGHT: usize = 128;
 
 /// A storage policy, with its id in HDFS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,28 +43,45 @@ impl Name {
 
     /// Returns the name of these classes; `None`: there are none, or HDFS has no name for them.
     fn of(classes: Classes) -> Option<Name> {
-        if classes.is_any() {
-            return None;
-        }
-        Name::ALL.into_iter().find(|name| [name.classes(false), name.classes(true)].contains(&classes))
+        Name::ALL.into_iter().find(|name| name.classes() == classes)
     }
 
-    fn classes(self, has_archive: bool) -> Classes {
+    /// Returns its classes in a cluster that has all kinds of disks.
+    fn classes(self) -> Classes {
         match self {
-            Name::Cold if has_archive => Classes::new(ARCHIVE, StorageClass::NONE),
-            Name::Cold => Classes::new(StorageClass::HDD, StorageClass::NONE),
+            Name::Cold => Classes::new(ARCHIVE, StorageClass::NONE),
             Name::Warm => Classes::new(ARCHIVE, StorageClass::HDD),
-            // It is the default of HDFS, so it must work with any disks.
-            Name::Hot => Classes::default(),
+            Name::Hot => Classes::new(StorageClass::HDD, StorageClass::NONE),
             Name::OneSsd => Classes::new(StorageClass::HDD, StorageClass::SSD),
             Name::AllSsd => Classes::new(StorageClass::SSD, StorageClass::NONE),
         }
     }
 
-    async fn classes_in(self, cluster: &Cluster) -> Result<Classes, Error> {
-        let has_archive = self == Name::Cold
-            && cluster.fs_stats().await?.classes.iter().any(|space| space.storage_class == ARCHIVE.number());
-        Ok(self.classes(has_archive))
+    /// Returns its classes in a cluster with those that are `present`, in a directory that has the classes `above`.
+    fn classes_among(self, present: &[StorageClass], above: Classes) -> Classes {
+        let has_other = present.iter().any(|class| ![StorageClass::HDD, StorageClass::NONE].contains(class));
+        let can_choose_hdd = has_other && present.contains(&StorageClass::HDD);
+
+        match self {
+            Name::Cold if !present.contains(&ARCHIVE) => Name::Hot.classes(),
+            // It is the default of HDFS, so it must work with any disks. The ordinary ones may have a name of the site's own.
+            Name::Hot if !can_choose_hdd => match above.of_rest() {
+                class if class == StorageClass::SSD || class == ARCHIVE => Classes::default(),
+                class => Classes::new(class, StorageClass::NONE),
+            },
+            _ => self.classes(),
+        }
+    }
+
+    async fn classes_in(self, cluster: &Cluster, above: Classes) -> Result<Classes, Error> {
+        if !matches!(self, Name::Cold | Name::Hot) {
+            return Ok(self.classes());
+        }
+
+        let spaces = cluster.fs_stats().await?.classes;
+        let present =
+            Vec::from_iter(spaces.iter().map(|space| StorageClass::from_number(space.storage_class)));
+        Ok(self.classes_among(&present, above))
     }
 
     fn described(self) -> BlockStoragePolicy {
@@ -105,7 +121,7 @@ pub fn id_of(attr: &Attr) -> u32 {
 /// any cluster: it has no effect if it is unknown, or if the cluster lacks the disks.
 pub async fn for_new_file(cluster: &Cluster, usual: Policy, name: &str) -> Result<Policy, Error> {
     let Some(name) = Name::parse(name) else { return Ok(usual) };
-    let policy = with_classes(usual, name.classes_in(cluster).await?);
+    let policy = with_classes(usual, name.classes_in(cluster, usual.tier.classes).await?);
     match cluster.check_storage_policy(policy.tier.into()).await {
         Err(error) if matches!(error.code, ErrorCode::Invalid | ErrorCode::NotSupported) => Ok(usual),
         checked => checked.map(|()| policy),
@@ -128,7 +144,7 @@ impl Hdfs<'_> {
         Ok(Name::of(Policy::of(&attr).tier.classes).unwrap_or(Name::Hot).described())
     }
 
-    /// Sets the policy of a file, or of a directory and what follows it; `None`: that of the parent directory.
+    /// Sets the policy of a file, or of a directory and all below it; `None`: that of the parent directory.
     pub async fn set_storage_policy(self, path: &str, name: Option<&str>) -> Result<()> {
         let parse = |name: &str| {
             let unknown = format!("Cannot find a block policy with the name {name}");
@@ -142,7 +158,7 @@ impl Hdfs<'_> {
         let parent = self.find(paths::parent(path)).await?.filter(|parent| parent.inode != top.inode);
         let above = parent.as_ref().map(Policy::of).unwrap_or_default();
         let to = match name {
-            Some(name) => name.classes_in(self.cluster).await.at(path)?,
+            Some(name) => name.classes_in(self.cluster, above.tier.classes).await.at(path)?,
             None => above.tier.classes,
         };
         if name.is_some() && with_classes(old, to).tier.classes != to {
@@ -150,16 +166,13 @@ impl Hdfs<'_> {
                 format!("{path} is erasure-coded, so it takes one storage type; use HOT, COLD or ALL_SSD");
             return Err(Exception::illegal_argument(text));
         }
-        if with_classes(old, to) == old {
-            return Ok(());
-        }
 
         // Refuse before anything changes.
         if snapshot::is_inside(top.inode) {
             return Err(Exception::at(path, ErrorCode::ReadOnly.into()));
         }
         let default_replication = self.gateway.blocks.default_replication;
-        let change = Change { from: old.tier.classes, to, above, default_replication };
+        let change = Change { to, above, default_replication };
         if name.is_some() {
             self.cluster.check_storage_policy(change.policy_for(&top).tier.into()).await.at(path)?;
         }
@@ -178,7 +191,6 @@ fn missing(path: &str) -> impl FnOnce(Exception) -> Exception {
 
 /// A change of the classes of a tree.
 struct Change {
-    from: Classes,
     to: Classes,
     /// The policy of the directory above the tree.
     above: Policy,
@@ -186,10 +198,9 @@ struct Change {
 }
 
 impl Change {
-    /// In HDFS, an inode without a policy follows its directory. Here it has a copy, so those with the old classes follow.
-    fn is_followed_by(&self, inode: &Metadata) -> bool {
+    fn alters(&self, inode: &Metadata) -> bool {
         let policy = inode.storage_policy();
-        (inode.is_dir() || inode.is_file()) && with_classes(policy, self.from) == policy
+        (inode.is_dir() || inode.is_file()) && with_classes(policy, self.to) != policy
     }
 
     fn policy_for(&self, attr: &Attr) -> Policy {
@@ -202,38 +213,25 @@ impl Change {
         if is_default { Policy::default() } else { policy }
     }
 
-    /// Changes each directory after its content, so that a call that was cut off can be repeated.
+    /// Changes all of a tree. HDFS spares an inode with a policy of its own, but here that cannot be told from one that was
+    /// inherited elsewhere, before a rename.
     async fn apply_to_tree(&self, cluster: &Cluster, top: &Attr) -> Result<(), Error> {
         let start = Metadata::from(top);
-        let mut walk = FileSystem::new(cluster, &User::root()).walk_from(Location::from(&start), start);
-        let mut directories = Vec::new();
-        let mut batch = Vec::new();
-        while let Some(entry) = walk.next().await {
-            match entry.map(|entry| *entry.metadata()) {
-                Ok(inode) if inode.number == start.number => {}
-                Ok(inode) if !self.is_followed_by(&inode) => walk.prune(),
-                Ok(inode) if inode.is_dir() => directories.push(inode.number),
-                Ok(inode) => batch.push(self.apply_to_follower(cluster, inode.number)),
-                Err(error) if error.is_removed() => {}
-                Err(error) => return Err(error.error),
-            }
-            if batch.len() == BATCH {
-                try_join_all(std::mem::take(&mut batch)).await?;
-            }
+        if self.alters(&start) {
+            self.apply(cluster, start.number).await?;
         }
-        try_join_all(batch).await?;
 
-        for directory in directories.into_iter().rev() {
-            self.apply_to_follower(cluster, directory).await?;
-        }
-        self.apply(cluster, start.number).await
-    }
-
-    async fn apply_to_follower(&self, cluster: &Cluster, inode: u64) -> Result<(), Error> {
-        match self.apply(cluster, inode).await {
-            Err(error) if paths::is_missing(error.code) || is_mirror(&error) => Ok(()),
-            result => result,
-        }
+        let change = |entry: DirEntry| async move {
+            if !self.alters(entry.metadata()) {
+                return Ok(());
+            }
+            match self.apply(cluster, entry.metadata().number).await {
+                Err(error) if paths::is_missing(error.code) || is_mirror(&error) => Ok(()),
+                result => result,
+            }
+        };
+        let walk = FileSystem::new(cluster, &User::root()).walk_from(Location::from(&start), start);
+        walk.skip(1).map_err(|failure| failure.error).try_for_each_concurrent(IN_FLIGHT, change).await
     }
 
     /// Acts as root: HDFS asks for the permission to write the top, where the namenodes ask for each owner.
@@ -252,15 +250,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_reads_back_with_and_without_archive_disks() {
+    fn each_name_reads_back() {
         assert_eq!(ARCHIVE.to_string(), "archive");
         for name in Name::ALL {
             assert_eq!(Name::parse(&name.described().name.to_lowercase()), Some(name));
-            for has_archive in [false, true] {
-                assert_eq!(Name::of(name.classes(has_archive)).unwrap_or(Name::Hot), name);
-            }
+            assert_eq!(Name::of(name.classes()), Some(name));
         }
         assert_eq!(Name::of("nvme".parse().unwrap()), None);
+        assert_eq!(Name::of(Classes::default()), None);
+    }
+
+    #[test]
+    fn hot_and_cold_take_the_disks_that_the_cluster_has() {
+        let classes_of = |policy: &str| policy.parse::<Policy>().unwrap().tier.classes;
+        for (name, present, above, expected) in [
+            (Name::Hot, "ssd hdd", "3x@ssd", "3x@hdd"),
+            (Name::Hot, "ssd hdd", "default", "3x@hdd"),
+            (Name::Hot, "hdd archive", "3x@archive", "3x@hdd"),
+            (Name::Hot, "ssd sas", "3x@ssd+sas", "3x@sas"),
+            (Name::Hot, "ssd", "3x@ssd", "3x"),
+            (Name::Hot, "hdd", "default", "3x"),
+            (Name::Cold, "hdd archive", "default", "3x@archive"),
+            (Name::Cold, "ssd hdd", "default", "3x@hdd"),
+        ] {
+            let classes: Vec<StorageClass> = present.split(' ').map(|class| class.parse().unwrap()).collect();
+            let found = name.classes_among(&classes, classes_of(above));
+            assert_eq!(found, classes_of(expected), "{name:?} with {present} below {above}");
+        }
     }
 
     #[test]
@@ -276,9 +292,8 @@ mod tests {
             let old: Policy = old.parse().unwrap();
             let (replication, coding, tiering) = old.to_fields();
             let attr = Attr { kind: kind.into(), replication, coding, tiering, ..Attr::default() };
-            let to = name.classes(false);
-            let change =
-                Change { from: old.tier.classes, to, above: Policy::default(), default_replication: 3 };
+            let to = name.classes_among(&[StorageClass::SSD], Classes::default());
+            let change = Change { to, above: Policy::default(), default_replication: 3 };
             assert_eq!(change.policy_for(&attr).to_string(), new);
         }
     }

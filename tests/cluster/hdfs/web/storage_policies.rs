@@ -49,12 +49,21 @@ fn a_storage_policy_reads_back_and_applies_to_the_tree() {
         json!(paths.map(|path| web.status(path)["storagePolicy"].clone()))
     };
 
-    for (name, id) in [("WARM", 5), ("HOT", 0), ("ONE_SSD", 10), ("ALL_SSD", 12)] {
+    for (name, id) in [("WARM", 5), ("HOT", 7), ("ONE_SSD", 10), ("ALL_SSD", 12)] {
         web.ok("PUT", "/w/d", &set(name));
         assert_eq!(web.ok("GET", "/w/d", "GETSTORAGEPOLICY")["BlockStoragePolicy"]["name"], name);
-        assert_eq!(ids(), json!([id, id, 2]), "{name}");
+        assert_eq!(ids(), json!([id, id, id]), "{name}");
     }
     assert!(cluster.ok(&["policy", "get", "/w/d/sub/old"]).contains("2x@ssd"));
+
+    // A file that is moved in keeps its class, until the directory's policy is set again.
+    web.put("/w/moved", "");
+    web.ok("PUT", "/w/moved", &set("HOT"));
+    web.ok("PUT", "/w/moved", "RENAME&destination=/w/d/moved");
+    assert!(cluster.ok(&["policy", "get", "/w/d/moved"]).contains("3x@hdd"));
+    web.ok("PUT", "/w/d", &set("ALL_SSD"));
+    assert_eq!(web.status("/w/d/moved")["storagePolicy"], 12);
+
     web.ok("PUT", "/w/d", "SATISFYSTORAGEPOLICY");
     web.ok("PUT", "/w/d", "SETPERMISSION&permission=755");
     assert_eq!(web.as_user("daemon").ask("PUT", "/w/d", &set("HOT")).exception().1, "AccessControlException");
@@ -68,6 +77,8 @@ fn a_storage_policy_reads_back_and_applies_to_the_tree() {
     assert_eq!(web.ask("PUT", "/w/d", &set("ONE_SSD")).exception().1, "HadoopIllegalArgumentException");
     web.ok("POST", "/w/d", "UNSETECPOLICY");
 
+    web.ok("PUT", "/w/d/own", &set("COLD"));
+    assert_eq!(ids(), json!([12, 12, 2]));
     web.ok("POST", "/w/d/own", "UNSETSTORAGEPOLICY");
     assert_eq!(ids(), json!([12, 12, 12]));
     web.ok("POST", "/w/d", "UNSETSTORAGEPOLICY");
