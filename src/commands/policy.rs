@@ -9,7 +9,7 @@ use cairn_cli::client::Client;
 use cairn_cli::connection::WithConnection;
 use cairn_cli::exit::Usage;
 use cairn_cli::output::{self, Table};
-use cairn_cli::path_error::At;
+use cairn_cli::path_error::{At, PathError};
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
 use cairn_engine::{ErrorCode, FileType, Metadata, fs};
@@ -27,9 +27,9 @@ use serde_json::{Value, json};
 pub enum Policy {
     /// Set the storage policy; on a directory, it applies to existing and new files
     Set(WithConnection<Set>),
-    /// Show the storage policy of files and directories, and with a class or aging, how much data has yet to move
+    /// Show the storage policy of files and directories, how many files differ, and how much data has yet to move
     Get(WithConnection<Get>),
-    /// List the directories whose policy differs from their parent's, with the datanodes that it needs
+    /// List the directories whose policy differs from their parent's, and mark the policies that are not met
     Ls(WithConnection<Ls>),
 }
 
@@ -42,6 +42,9 @@ pub struct Ls {
     /// Also files whose policy differs from their directory's
     #[arg(long)]
     files: bool,
+    /// Do not count the data that has yet to move
+    #[arg(long)]
+    no_progress: bool,
     /// Print a JSON array
     #[arg(long)]
     json: bool,
@@ -85,7 +88,7 @@ pub struct Get {
     /// Files and directories
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<ClusterPath>,
-    /// Do not walk the trees to count the data that has yet to move
+    /// Do not walk the trees to count the files that differ and the data that has yet to move
     #[arg(long)]
     no_progress: bool,
     /// Print a JSON array
@@ -191,23 +194,31 @@ fn weakens(old: Protection, new: Protection) -> bool {
 
 /// Shows the policy of files, and of what is made in directories.
 pub async fn get(client: Client, args: Get) -> Result<()> {
+    let default = client.cluster().fs_stats().await?.default_replication;
     let mut found = Vec::new();
     for path in pattern::expand(&client, args.paths, false).await {
         let Some(attr) = client.report.ok(client.stat(&path, true).await) else { continue };
-        let is_counted = attr.tiering.is_some() && !args.no_progress;
-        let progress = if is_counted { Some(progress_below(&client, &path).await?) } else { None };
-        found.push(Found { path, policy: attr.storage_policy(), progress });
+        let mut one = Found { path, policy: attr.storage_policy(), progress: None, differing_files: None };
+        if !args.no_progress {
+            one.count(&client, default).await;
+        }
+        found.push(one);
     }
     if args.json {
         return output::print_json(&Value::Array(found.iter().map(Found::json).collect()));
     }
 
     let has_progress = found.iter().any(|found| found.progress.is_some());
-    let mut table = match has_progress {
-        true => Table::new(&["Policy", ">Size", ">Aged", ">Pending", ">Uncoded", "Path"]),
-        false => Table::new(&["Policy", "Path"]),
-    };
-    for Found { path, policy, progress } in found {
+    let has_differing = found.iter().any(|found| found.differing_files > Some(0));
+    let mut headers = vec!["Policy"];
+    if has_progress {
+        headers.extend([">Size", ">Aged", ">Pending", ">Uncoded"]);
+    }
+    headers.extend(has_differing.then_some(">Differing"));
+    headers.push("Path");
+
+    let mut table = Table::new(&headers);
+    for Found { path, policy, progress, differing_files } in found {
         let mut row = vec![policy.to_string()];
         match progress {
             Some(sum) => {
@@ -217,6 +228,7 @@ pub async fn get(client: Client, args: Get) -> Result<()> {
             None if has_progress => row.extend(["-"; 4].map(String::from)),
             None => {}
         }
+        row.extend(differing_files.filter(|_| has_differing).map(|count| count.to_string()));
         row.push(output::path(&path));
         table.row(row);
     }
@@ -227,10 +239,46 @@ pub async fn get(client: Client, args: Get) -> Result<()> {
 struct Found {
     path: ClusterPath,
     policy: policy::Policy,
+    /// Of all files of the tree, each by its own policy; `None` without a class or aging.
     progress: Option<fs::PolicyProgress>,
+    /// Number of files of the tree that have another policy.
+    differing_files: Option<u64>,
 }
 
 impl Found {
+    /// Walks the tree for its numbers.
+    async fn count(&mut self, client: &Client, default_replication: u32) {
+        let for_files = self.policy.for_files(default_replication);
+        let mut differing_files = 0;
+        self.progress = self.policy.tiering().map(|_| fs::PolicyProgress::default());
+
+        let mut walk = Walk::unreserved(client, vec![self.path.clone()], true);
+        while let Some(next) = walk.next().await {
+            // A user may ask for the protection of a directory without the right to read all of it.
+            if let Err(error) = &next
+                && error.is_denied()
+                && self.progress.is_none()
+            {
+                client.report.note(format!("{error}; its files are not counted"));
+                continue;
+            }
+            let Some(entry) = client.report.ok(next) else { continue };
+            differing_files += u64::from(entry.attr.is_file() && entry.attr.storage_policy() != for_files);
+
+            // The answer for a directory includes its files.
+            if let Some(sum) = &mut self.progress
+                && (entry.depth == 0 || entry.attr.is_dir())
+            {
+                let part = progress_of(client, &entry).await;
+                sum.bytes += part.bytes;
+                sum.aged_bytes += part.aged_bytes;
+                sum.pending_bytes += part.pending_bytes;
+                sum.uncoded_bytes += part.uncoded_bytes;
+            }
+        }
+        self.differing_files = Some(differing_files);
+    }
+
     fn json(&self) -> Value {
         let mut object = json!({ "path": self.path.text(), "policy": self.policy.to_string() });
         if let Some(progress) = &self.progress {
@@ -239,62 +287,146 @@ impl Found {
             object["pending_bytes"] = progress.pending_bytes.into();
             object["uncoded_bytes"] = progress.uncoded_bytes.into();
         }
+        if let Some(count) = self.differing_files {
+            object["differing_files"] = count.into();
+        }
         output::with_bytes(object, "path", self.path.as_bytes())
     }
 }
 
-/// Adds up the progress of all files of a tree, each by its own policy.
-async fn progress_below(client: &Client, top: &ClusterPath) -> Result<fs::PolicyProgress> {
-    let mut sum = fs::PolicyProgress::default();
-    let mut walk = Walk::unreserved(client, vec![top.clone()], true);
-    while let Some(Entry { path, attr, depth, .. }) = walk.next_listed().await {
-        // The answer for a directory includes its files.
-        if depth > 0 && !attr.is_dir() {
-            continue;
-        }
+/// Returns the progress of a file, or of the files directly in a directory.
+async fn progress_of(client: &Client, entry: &Entry) -> fs::PolicyProgress {
+    let asked =
+        async { client.cluster().policy_progress(client.cred(), Location::from(&entry.attr).node()?).await };
+    let answer = asked.await.at(&entry.path);
 
-        let part = match client.cluster().policy_progress(client.cred(), Location::from(&attr).node()?).await
-        {
-            // It was removed meanwhile.
-            Err(error) if matches!(error.code, ErrorCode::Stale | ErrorCode::NotFound) => continue,
-            part => client.report.ok(part.at(&path)).unwrap_or_default(),
-        };
-        sum.bytes += part.bytes;
-        sum.aged_bytes += part.aged_bytes;
-        sum.pending_bytes += part.pending_bytes;
-        sum.uncoded_bytes += part.uncoded_bytes;
+    // The walk reports a directory that cannot be read.
+    if answer.as_ref().is_err_and(PathError::is_denied) {
+        return fs::PolicyProgress::default();
     }
-    Ok(sum)
+    entry.outcome(client, answer).unwrap_or_default()
 }
 
 /// Lists where the policy changes in trees.
 pub async fn list(client: Client, args: Ls) -> Result<()> {
-    let default = client.cluster().fs_stats().await?.default_replication;
-    let mut walk = Walk::unreserved(&client, pattern::expand(&client, args.paths, false).await, true);
-    let (mut table, mut objects) = (Table::new(&["Policy", ">Datanodes", "Path"]), Vec::new());
-    // The policies of the directories above the entry.
-    let mut above: Vec<policy::Policy> = Vec::new();
-    while let Some(Entry { path, attr, depth, .. }) = walk.next_listed().await {
-        above.truncate(depth);
-        let policy = attr.storage_policy();
-        let is_listed = match above.last() {
-            None => true,
-            Some(parent) if attr.is_dir() => *parent != policy,
-            Some(parent) => args.files && attr.is_file() && parent.for_files(default) != policy,
-        };
-        above.push(policy);
-        let datanodes = needed_datanodes(policy.for_files(default));
-        if is_listed && args.json {
-            let object = json!({ "path": path.text(), "policy": policy.to_string(), "datanodes": datanodes });
-            objects.push(output::with_bytes(object, "path", path.as_bytes()));
-        } else if is_listed {
-            table.row(vec![policy.to_string(), datanodes.to_string(), output::path(&path)]);
+    let status = client.cluster().status().await?;
+    let default = status.fs.as_ref().map_or(0, |stats| stats.default_replication);
+    let mut regions = regions(&client, &args, default).await;
+
+    let datanodes = super::status_text::usable(&status);
+    let mut is_refused = BTreeMap::new();
+    for region in &mut regions {
+        let name = region.policy.to_string();
+        if !is_refused.contains_key(&name) {
+            is_refused.insert(name.clone(), lacks_class(&client, region.policy).await?);
         }
+        region.lacks_class = is_refused[&name];
+        region.lacks_datanodes = datanodes < region.datanodes;
     }
     if args.json {
-        return output::print_json(&Value::Array(objects));
+        return output::print_json(&Value::Array(regions.iter().map(Region::json).collect()));
+    }
+
+    let has_unmet = regions.iter().any(|region| !region.unmet().is_empty());
+    let mut table = match has_unmet {
+        true => Table::new(&["Policy", ">Datanodes", "Unmet", "Path"]),
+        false => Table::new(&["Policy", ">Datanodes", "Path"]),
+    };
+    for region in regions {
+        let unmet = region.unmet();
+        let mark = if unmet.is_empty() { "-".to_owned() } else { unmet.join(",") };
+        let mut row = vec![region.policy.to_string(), region.datanodes.to_string()];
+        row.extend(has_unmet.then_some(mark));
+        row.push(output::path(&region.path));
+        table.row(row);
     }
     output::print(table.render(0))
+}
+
+/// A path that `cairn policy ls` lists, with all below it down to the next listed directories.
+struct Region {
+    path: ClusterPath,
+    policy: policy::Policy,
+    /// Number of datanodes that the policy needs.
+    datanodes: usize,
+    lacks_datanodes: bool,
+    lacks_class: bool,
+    has_differing_files: bool,
+    has_pending_data: bool,
+}
+
+impl Region {
+    fn new(entry: &Entry, default_replication: u32) -> Region {
+        let policy = entry.attr.storage_policy();
+        Region {
+            path: entry.path.clone(),
+            policy,
+            datanodes: needed_datanodes(policy.for_files(default_replication)),
+            lacks_datanodes: false,
+            lacks_class: false,
+            has_differing_files: false,
+            has_pending_data: false,
+        }
+    }
+
+    /// Returns a word for each reason why the policy is not met.
+    fn unmet(&self) -> Vec<&'static str> {
+        let reasons = [
+            self.lacks_datanodes.then_some("datanodes"),
+            self.lacks_class.then_some("class"),
+            self.has_differing_files.then_some("differing"),
+            self.has_pending_data.then_some("pending"),
+        ];
+        reasons.into_iter().flatten().collect()
+    }
+
+    fn json(&self) -> Value {
+        let object = json!({
+            "path": self.path.text(), "policy": self.policy.to_string(),
+            "datanodes": self.datanodes, "unmet": self.unmet(),
+        });
+        output::with_bytes(object, "path", self.path.as_bytes())
+    }
+}
+
+/// Walks the trees, and returns what is to be listed with the state of its files.
+async fn regions(client: &Client, args: &Ls, default_replication: u32) -> Vec<Region> {
+    let mut walk = Walk::unreserved(client, pattern::expand(client, args.paths.clone(), false).await, true);
+    let mut regions: Vec<Region> = Vec::new();
+    // For each directory above the entry, the index of its region.
+    let mut above: Vec<usize> = Vec::new();
+    while let Some(entry) = walk.next_listed().await {
+        above.truncate(entry.depth);
+        let policy = entry.attr.storage_policy();
+        let is_listed = match above.last().map(|index| &mut regions[*index]) {
+            None => true,
+            Some(parent) if entry.attr.is_dir() => parent.policy != policy,
+            Some(parent) => {
+                let differs = entry.attr.is_file() && parent.policy.for_files(default_replication) != policy;
+                parent.has_differing_files |= differs;
+                args.files && differs
+            }
+        };
+
+        let index = above.last().copied().filter(|_| !is_listed).unwrap_or(regions.len());
+        regions.extend(is_listed.then(|| Region::new(&entry, default_replication)));
+        above.push(index);
+
+        // The answer for a directory includes its files, and one pending byte is enough for the mark.
+        let is_asked = !args.no_progress && policy.tiering().is_some() && (is_listed || entry.attr.is_dir());
+        if is_asked && !regions[index].has_pending_data {
+            regions[index].has_pending_data = progress_of(client, &entry).await.pending_bytes > 0;
+        }
+    }
+    regions
+}
+
+/// Whether too few datanodes, hosts or racks have the storage classes of a policy.
+async fn lacks_class(client: &Client, policy: policy::Policy) -> Result<bool> {
+    match client.cluster().check_storage_policy(policy).await {
+        Err(error) if error.code == ErrorCode::Invalid => Ok(true),
+        checked => Ok(checked.map(|()| false)?),
+    }
 }
 
 #[cfg(test)]

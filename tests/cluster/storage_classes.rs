@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::{Cluster, Killed, digest, digests, make_file, make_tree, over_tls, text};
 
@@ -178,6 +178,34 @@ fn a_policy_places_and_moves_replicas_and_a_bad_one_changes_nothing() {
 
     let status = cluster.wait_for("no chunk off its class", |status| status["repair"]["off_class"] == 0);
     assert_eq!([&status["classes"][0]["class"], &status["classes"][1]["class"]], ["hdd", "ssd"]);
+}
+
+#[test]
+fn get_and_ls_show_what_keeps_a_policy_from_being_met() {
+    let cluster = up(&["--namenodes", "1", "--datanodes", "1"]);
+    let shown = |verb: &str, path: &str| {
+        serde_json::from_str::<Value>(&cluster.ok(&["policy", verb, "--json", path])).unwrap()[0].take()
+    };
+    let file = cluster.scratch("file");
+    make_file(&file, 1 << 20, 5);
+    cluster.ok(&["mkdir", "/hot", "/archive"]);
+    cluster.ok(&["policy", "set", "1x@ssd", "/hot"]);
+    cluster.ok(&["policy", "set", "1x@hdd", "/archive"]);
+    cluster.ok(&["put", text(&file), "/hot"]);
+    cluster.wait_for("the policy to be met", |_| shown("ls", "/hot")["unmet"] == json!([]));
+
+    // The copy shares its chunk with the file on `ssd`, so one of them stays pending.
+    cluster.ok(&["cp", "/hot/file", "/archive/copy"]);
+    cluster.wait_for("a pending policy", |_| {
+        ["/hot", "/archive"].iter().any(|path| shown("ls", path)["unmet"] == json!(["pending"]))
+    });
+    cluster.ok(&["mv", "/hot/file", "/archive"]);
+    assert_eq!(shown("get", "/archive")["differing_files"], 1);
+    assert_eq!(shown("ls", "/archive")["unmet"][0], "differing");
+
+    cluster.ok(&["policy", "set", "1x@hdd", "/archive"]);
+    assert_eq!(shown("get", "/archive")["differing_files"], 0);
+    cluster.wait_for("the policy to be met again", |_| shown("ls", "/archive")["unmet"] == json!([]));
 }
 
 /// Returns the program that `CAIRN_RELEASED` names, if it has version 0.3.0.

@@ -127,9 +127,18 @@ fn the_verbs_do_what_their_names_say() {
     for (policy, path) in [("2x", "/p"), ("1x", "/p/same/other"), ("3x", "/p/f")] {
         cluster.ok(&["policy", "set", policy, path]);
     }
-    let listed = |args: &[&str]| Vec::from_iter(cluster.ok(args).split_whitespace().skip(3)).join(" ");
-    assert_eq!(listed(&["policy", "ls", "/p"]), "2x 2 /p 1x 1 /p/same/other");
-    assert_eq!(listed(&["policy", "ls", "--files", "/p"]), "2x 2 /p 3x 3 /p/f 1x 1 /p/same/other");
+    let listed = |args: &[&str]| {
+        Vec::from_iter(cluster.ok(args).lines().skip(1).flat_map(str::split_whitespace)).join(" ")
+    };
+    assert_eq!(listed(&["policy", "ls", "/p/same"]), "2x 2 /p/same 1x 1 /p/same/other");
+    assert_eq!(
+        listed(&["policy", "ls", "--files", "/p"]),
+        "2x 2 differing /p 3x 3 - /p/f 1x 1 - /p/same/other"
+    );
+    assert_eq!(listed(&["policy", "get", "/p", "/p/same"]), "2x 1 /p 2x 0 /p/same");
+    cluster.ok(&["policy", "set", "4x", "/p"]);
+    assert_eq!(listed(&["policy", "ls", "/p"]), "4x 4 datanodes /p");
+    assert_eq!(listed(&["policy", "get", "/p"]), "4x /p");
     cluster.ok(&["rm", "-r", "/p"]);
     assert!(cluster.ok(&["chunks", "/a/f"]).contains("chunk"));
     assert!(cluster.fails(&["rm", "/a"]).contains("directory"));
