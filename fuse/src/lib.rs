@@ -34,6 +34,7 @@ mod options;
 mod polled;
 mod proc;
 mod programs;
+mod remover;
 mod request_timeout;
 mod requests;
 mod root_path;

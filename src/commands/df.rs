@@ -86,8 +86,8 @@ pub async fn run(client: Client, args: Df) -> Result<()> {
         table.row(raw(name, space.capacity, space.used, space.available));
     }
 
-    // The space for files. Their bytes are not counted by class, and those of removed names count as available.
-    let in_files = stats.live_bytes.saturating_sub(stats.removed_bytes);
+    // The space for files. Their bytes are not counted by class, and those in the trash count as available.
+    let in_files = stats.live_bytes.saturating_sub(stats.trash_bytes + stats.removed_bytes);
     for (tier, [capacity, available]) in rooms {
         let name = match tier.protection {
             Protection::Replicas(replicas) if tier.classes.is_any() => format!("{replicas} replicas"),

@@ -55,11 +55,9 @@ pub fn render(status: &fs::ClusterStatus) -> String {
         let kept = output::size(fs.kept_bytes);
         text += &format!("snapshots {}   kept for them alone {kept} at most\n", fs.snapshots);
     }
-    if fs.removed_bytes > 0 {
-        text += &format!(
-            "trash {} of the data, from mounts and S3, count as free space\n",
-            output::size(fs.removed_bytes)
-        );
+    if fs.trash_bytes + fs.removed_bytes > 0 {
+        let in_trash = output::size(fs.trash_bytes + fs.removed_bytes);
+        text += &format!("trash {in_trash} of the data; it gives way when its space is needed\n");
     }
     let repair = status.repair.unwrap_or_default();
     text += &format!(

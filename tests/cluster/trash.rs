@@ -93,7 +93,7 @@ fn expired_trash_is_purged_after_a_leader_change() {
 }
 
 #[test]
-fn full_disks_purge_what_programs_have_deleted_and_nothing_else() {
+fn items_of_programs_and_of_commands_give_way_to_a_write() {
     let shape =
         "--namenodes 1 --datanodes 1 --capacity 32M --chunk-size 2M --session-lease 3 --garbage-grace 3";
     let cluster = Cluster::up(&shape.split(' ').collect::<Vec<_>>());
@@ -115,7 +115,7 @@ fn full_disks_purge_what_programs_have_deleted_and_nothing_else() {
     assert!(items(&cluster).is_empty());
 
     cluster.ok(&["rm", "/new"]);
-    let refusal = cluster.fails(&["put", text(&file), "/third"]);
-    assert!(refusal.contains("no space left") && refusal.contains("the trash holds 20 MiB"), "{refusal}");
-    cluster.ok(&["trash", "restore", "/new"]);
+    cluster.ok(&["put", text(&file), "/third"]);
+    assert!(cluster.fails(&["trash", "restore", "/new"]).contains("cairn events"));
+    assert!(cluster.ok(&["events"]).contains("the trash deletes files before they expire"));
 }

@@ -15,6 +15,7 @@ use crate::device::request::NewMode;
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::{Event, Inode};
 use crate::mount_state::{MountState, child, node};
+use crate::remover;
 
 impl MountState {
     /// Returns the target of a symbolic link.
@@ -124,7 +125,10 @@ impl MountState {
     /// Removes a name of anything but a directory.
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let lost = self.lost_inode_at(child(name)?).await;
-        let removed = self.cluster.unlink(&self.cred(caller), child(name)?).await;
+        let removed = self
+            .cluster
+            .unlink_for(&self.cred(caller), child(name)?, remover::of(caller, &self.options))
+            .await;
         self.note_indirect_change();
         if removed.is_ok() {
             self.cache.dentries.moved(name, None);
@@ -138,7 +142,9 @@ impl MountState {
     pub(crate) async fn rmdir(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let lost = self.lost_inode_at(child(name)?).await;
         let (cred, at) = (self.cred(caller), child(name)?);
-        let removed = self.cluster.despite_drafts(&cred, &at, || self.cluster.rmdir(&cred, at.clone())).await;
+        let remover = remover::of(caller, &self.options);
+        let rmdir = || self.cluster.rmdir_for(&cred, at.clone(), remover);
+        let removed = self.cluster.despite_drafts(&cred, &at, rmdir).await;
         self.note_indirect_change();
         self.end_loss_if_removed(lost).await;
         if removed.is_ok() {

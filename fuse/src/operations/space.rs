@@ -106,8 +106,8 @@ impl MountState {
 fn space(stats: &FsStats) -> Space {
     let unit = u64::from(BLOCK_BYTES) * u64::from(stats.default_replication.max(1));
     let free = stats.available / unit;
-    // The files of removed names count as free space.
-    let used = stats.live_bytes.saturating_sub(stats.removed_bytes);
+    // The trash counts as free space.
+    let used = stats.live_bytes.saturating_sub(stats.trash_bytes + stats.removed_bytes);
     // Other data on the datanodes' disks is neither free nor used here.
     let total = used.div_ceil(u64::from(BLOCK_BYTES)) + free;
     // The number of inodes is not limited by itself: each free unit of space counts as a free inode.

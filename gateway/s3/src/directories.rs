@@ -191,7 +191,7 @@ async fn prune_one(call: &Call, path: &str) -> cairn_proto::Result<bool> {
     }
     let Some(attr) = without_settings(&call.gateway, path).await? else { return Ok(false) };
     let expected = vec![unchanged(node(path), &attr)];
-    match call.transact(expected, vec![Op::Rmdir(Rmdir { at: Some(node(path)) })]).await {
+    match call.transact(expected, vec![Op::Rmdir(Rmdir { at: Some(node(path)), remover: 0 })]).await {
         Err(error) if matches!(error.code, ErrorCode::NotEmpty | ErrorCode::Stale) => Ok(false),
         done => done.map(|_| true),
     }
@@ -249,9 +249,9 @@ pub async fn remove_empty_tree(call: &Call, top: &str) -> cairn_proto::Result<()
         }
         let at = Some(Location::from(&entry).node()?);
         removals.push(if is_dir {
-            Op::Rmdir(Rmdir { at })
+            Op::Rmdir(Rmdir { at, remover: 0 })
         } else {
-            Op::Unlink(Unlink { at, skip_trash: true })
+            Op::Unlink(Unlink { at, skip_trash: true, remover: 0 })
         });
     }
     removals.reverse();

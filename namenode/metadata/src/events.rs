@@ -16,6 +16,9 @@ use crate::{records, time};
 const KEY: &[u8] = b"events";
 /// Maximum number of events that are kept.
 const MAX_EVENTS: usize = 1000;
+/// Of these, the most acts of administrators, and the most early purges of the trash.
+const MAX_ACTS: usize = MAX_EVENTS / 2;
+const MAX_EARLY_PURGES: usize = MAX_EVENTS / 10;
 /// Maximum number of events whose state lasts.
 const MAX_STANDING: usize = 1024;
 /// Maximum number of characters in a text of an event.
@@ -62,8 +65,12 @@ pub(crate) fn record(batch: &mut Batch, event: Event) -> Result<(), StoreError> 
         return Ok(());
     }
     let mut log = log(batch)?;
-    if batch.meta.feature_level >= LEVEL_0_2 && event.kind() == EventKind::Administered {
-        make_room_for_act(&mut log);
+    match event.kind() {
+        kind @ EventKind::Administered if batch.meta.feature_level >= LEVEL_0_2 => {
+            make_room(&mut log, kind, MAX_ACTS)
+        }
+        kind @ EventKind::TrashPurgedEarly => make_room(&mut log, kind, MAX_EARLY_PURGES),
+        _ => {}
     }
     if add(&mut log, event, batch.now) {
         // The states keep the log time, from which their durations follow.
@@ -83,11 +90,11 @@ pub(crate) fn record_act(batch: &mut Batch, name: String, uid: u32) -> Result<()
     record(batch, Event { kind: EventKind::Administered.into(), name, uid: Some(uid), ..Event::default() })
 }
 
-/// Drops the oldest act once acts fill half of the log: a script that sets many quotas must not displace the failures.
-fn make_room_for_act(log: &mut EventLog) {
-    let is_act = |event: &Event| event.kind() == EventKind::Administered;
-    if log.events.iter().filter(|event| is_act(event)).count() >= MAX_EVENTS / 2
-        && let Some(oldest) = log.events.iter().position(is_act)
+/// Drops the oldest event of a kind once there are `most`: a script that sets many quotas must not displace the failures.
+fn make_room(log: &mut EventLog, kind: EventKind, most: usize) {
+    let is_alike = |event: &Event| event.kind() == kind;
+    if log.events.iter().filter(|event| is_alike(event)).count() >= most
+        && let Some(oldest) = log.events.iter().position(is_alike)
     {
         log.events.remove(oldest);
     }
@@ -261,7 +268,7 @@ mod tests {
         let mut log = EventLog::default();
         add(&mut log, event(EventKind::DatanodeDead, 3, 1), SECOND);
         for _ in 0..MAX_EVENTS {
-            make_room_for_act(&mut log);
+            make_room(&mut log, EventKind::Administered, MAX_ACTS);
             add(&mut log, event(EventKind::Administered, 0, 1), SECOND);
         }
         assert_eq!((log.events.len(), log.events[0].kind()), (MAX_EVENTS / 2 + 1, EventKind::DatanodeDead));

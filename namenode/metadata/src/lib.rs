@@ -1,7 +1,7 @@
 //! The pure core of a namenode: the namespace and its chunks as a deterministic state machine.
 //!
 //! [`apply`] takes commands and a store and returns outcomes; [`answer`] takes a view and returns answers;
-//! [`trash_expiry`], [`snapshot_purge`], [`backlog`], [`live_pieces`] and [`fragments`] take views and return what the
+//! [`trash`], [`snapshot_purge`], [`backlog`], [`live_pieces`] and [`fragments`] take views and return what the
 //! leader purges, compacts or defragments next. The crate uses no clock, socket, file or random
 //! number that is not passed in, and never iterates over an unordered map.
 //!
@@ -33,8 +33,7 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 pub mod time;
-mod trash;
-pub mod trash_expiry;
+pub mod trash;
 mod txn;
 pub mod user_limits;
 

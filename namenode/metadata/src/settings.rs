@@ -98,7 +98,12 @@ const DEFINITIONS: [Definition; 14] = [
     ),
     define(TRASH_KEEP_MS, "ms", (0, 3650 * DAY_MS), "time for which removed files are kept; 0: off"),
     define(MAX_NAMES_SETTING, "", (1, 1_000_000_000), "most names that the trash keeps for mounts and S3"),
-    define(MIN_AGE_SETTING, "ms", (0, 3650 * DAY_MS), "age below which mounts and S3 remove a file for good"),
+    define(
+        MIN_AGE_SETTING,
+        "ms",
+        (0, 3650 * DAY_MS),
+        "age below which a file that is removed alone is kept for only 10 minutes",
+    ),
     define(UNLINKS_SETTING, "switch", (0, 1), "the trash keeps what mounts and S3 remove"),
 ];
 

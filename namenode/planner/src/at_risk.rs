@@ -14,7 +14,8 @@ pub fn needed_nodes(chunk: &ChunkView, nodes: &Nodes) -> BTreeSet<u32> {
             .survives
     };
     let is_unknown = chunk.stripe.is_some() && chunk.others.is_empty();
-    if !chunk.live || chunk.only_for_stripe || is_unknown || survives_without(None) != Some(0) {
+    let is_needed = chunk.live && !chunk.only_for_stripe && !chunk.is_removed;
+    if !is_needed || is_unknown || survives_without(None) != Some(0) {
         return BTreeSet::new();
     }
     let holders = chunk.replicas.iter().chain(chunk.others.iter().flat_map(|part| &part.good));

@@ -13,6 +13,7 @@ use cairn_proto::store::{Chunk, Stripe};
 use super::garbage::Held;
 use super::misplacement;
 use super::placement::{crowding, takes_copy};
+use super::trash::Claim;
 use super::{Node, Nodes};
 
 /// The fields of a sealed chunk's record that planners need, and which of its replicas the leader knows to be
@@ -45,6 +46,10 @@ pub struct ChunkView {
     pub replication: usize,
     /// Whether only its stripe needs the chunk: it is parity, or its files are gone.
     pub only_for_stripe: bool,
+    /// The strongest user of the chunk, or of any part of its stripe.
+    pub claim: Claim,
+    /// Its own bytes are all of files in the trash.
+    pub is_removed: bool,
     /// Only a backup needs the chunk, and it gets no replica on a datanode that is short of space.
     pub held: Option<Held>,
     /// Such a datanode that has a replica.
@@ -93,6 +98,8 @@ impl ChunkView {
             others: Vec::new(),
             replication: chunk.replication.max(1) as usize,
             only_for_stripe: chunk.stripe.is_some() && chunk.live_bytes == 0 && chunk.kept_bytes == 0,
+            claim: Claim::Files,
+            is_removed: false,
             held: None,
             evicted: None,
             topology: None,
@@ -233,6 +240,8 @@ pub struct ChunkActions {
     pub drop_bad: Option<u32>,
     /// Replicas marked for deletion that can be deleted now.
     pub delete: Vec<u32>,
+    /// Only the trash suffers from this: it comes last, and is not reported.
+    pub is_quiet: bool,
 }
 
 impl ChunkActions {
@@ -312,7 +321,10 @@ pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
     if actions.lack == 0 {
         actions.surplus = surplus(chunk, wanted.max(1), nodes);
     }
-    if actions.is_fine() && misplacement::is_misplaced(chunk, nodes) {
+    if chunk.claim == Claim::Trash || (chunk.is_removed && actions.missing) {
+        actions.is_endangered = false;
+        actions.is_quiet = !actions.is_fine();
+    } else if actions.is_fine() && misplacement::is_misplaced(chunk, nodes) {
         actions.is_misplaced = true;
         if misplacement::can_move(chunk, nodes) {
             (actions.lack, actions.is_moving) = (1, true);
@@ -409,7 +421,7 @@ fn surplus(chunk: &ChunkView, wanted: usize, nodes: &Nodes) -> Option<u32> {
         let rest: Vec<u32> = staying.iter().copied().filter(|other| *other != id).collect();
         let spread = std::cmp::Reverse(misplacement::excess(chunk, nodes, &rest));
         Some((
-            chunk.avoid.contains(&id),
+            chunk.avoid.iter().filter(|node| **node == id).count(),
             spread,
             crowding(nodes, &staying, node),
             std::cmp::Reverse(chunk.unmet(&rest, &[]).len()),

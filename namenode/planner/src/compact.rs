@@ -66,7 +66,7 @@ pub const SCARCE_LIVE_PERCENT: u64 = 80;
 /// ... and as soon as it is unchanged for this time, in milliseconds.
 const SCARCE_QUIET_MS: u64 = 500;
 /// The live share for a pressed cluster, in percent: it copies up to a hundred bytes to free one.
-const PRESSED_LIVE_PERCENT: u64 = 99;
+pub(crate) const PRESSED_LIVE_PERCENT: u64 = 99;
 /// Fewest replicas that may replace more. With one, the next failure would lose what a dead datanode could bring back.
 const MIN_REPLACING_REPLICAS: usize = 2;
 

@@ -32,6 +32,7 @@ pub mod short_chains;
 pub mod space;
 pub mod striping;
 pub mod tail_length;
+pub mod trash;
 pub mod usage;
 pub mod what_if;
 

@@ -51,6 +51,10 @@ pub struct Totals {
 impl Totals {
     /// Returns what one problem adds to the sums.
     pub fn of(Problem { chunk, actions }: &Problem) -> Totals {
+        if actions.is_quiet {
+            return Totals::default();
+        }
+
         let is_weak = actions.is_exposed || (actions.lack > 0 && !actions.is_moving);
         let copies = if is_repairable(actions) && actions.obstacle.is_none() { actions.lack } else { 0 };
         Totals {
@@ -92,6 +96,7 @@ impl Totals {
 enum Class {
     Endangered,
     Lacking,
+    /// Also the chunks of the trash.
     Misplaced,
     Removal,
     /// Nothing can be done now.
@@ -103,7 +108,7 @@ impl Class {
         let can_act =
             (is_repairable(actions) || actions.restore) && !actions.waits && actions.obstacle.is_none();
         match can_act {
-            true if actions.is_misplaced => Class::Misplaced,
+            true if actions.is_misplaced || actions.is_quiet => Class::Misplaced,
             true if actions.is_endangered => Class::Endangered,
             true => Class::Lacking,
             false if has_removals(actions) => Class::Removal,
@@ -263,7 +268,7 @@ impl RepairQueue {
     fn count(&mut self, problem: &Problem, combine: fn(u64, u64) -> u64) {
         self.totals = self.totals.with(Totals::of(problem), combine);
         self.most_lacking = self.most_lacking.max(self.totals.under_replicated);
-        if problem.actions.obstacle == Some(Obstacle::Datanodes) {
+        if problem.actions.obstacle == Some(Obstacle::Datanodes) && !problem.actions.is_quiet {
             let wanted = match &problem.chunk.stripe {
                 Some(stripe) if problem.actions.lack == 0 => stripe.chunks.len(),
                 _ => problem.chunk.wanted,
@@ -277,7 +282,7 @@ impl RepairQueue {
 
 /// Returns the first part of a [`Priority`]. Misplaced chunks come after all that lack replicas.
 fn rank(actions: &ChunkActions) -> usize {
-    if actions.is_misplaced { usize::MAX } else { actions.survivors }
+    if actions.is_misplaced || actions.is_quiet { usize::MAX } else { actions.survivors }
 }
 
 fn is_repairable(actions: &ChunkActions) -> bool {

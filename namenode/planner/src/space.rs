@@ -272,14 +272,6 @@ pub fn is_pressed(nodes: &Nodes, replicas: u32) -> bool {
     available_for_files(nodes, &Reclaimable::default(), replicas) < least
 }
 
-/// Returns the bytes, each counted once, that have to go for a tenth of the space to be free. `used`: by all replicas.
-pub fn lacking_headroom(nodes: &Nodes, used: u64, replicas: u32) -> u64 {
-    // What other programs have on the disks is no part of that space.
-    let free = available_for_files(nodes, &Reclaimable::default(), replicas);
-    let space = capacity_for_files(nodes, replicas).min(free.saturating_add(used));
-    (space / 10).saturating_sub(free) / u64::from(replicas.max(1))
-}
-
 /// Returns the room above which one of these datanodes is *indispensable*: it can hold a replica of every further chunk.
 /// Each chunk without it would take space that the others need to match that room.
 pub(super) fn indispensable_above<'a>(nodes: impl Iterator<Item = &'a Node>, replicas: usize) -> u64 {
@@ -326,20 +318,6 @@ mod tests {
             ..Node::roomy(Liveness::Live, "h".into())
         };
         (1..).zip(rooms.iter().map(node)).collect()
-    }
-
-    #[test]
-    fn headroom_is_a_tenth_of_what_replicas_can_have() {
-        const GIB: u64 = 1 << 30;
-        let lacking = |free: u64, used: u64| {
-            let mut nodes = nodes(&[(0, 1000 * GIB); 3]);
-            for node in nodes.values_mut() {
-                node.has_disks = true;
-                node.available = node.kept + FULL_BELOW + free * GIB;
-            }
-            lacking_headroom(&nodes, 3 * used * GIB, 3) / GIB
-        };
-        assert_eq!([lacking(10, 90), lacking(4, 96), lacking(0, 100), lacking(4, 6)], [0, 6, 10, 0]);
     }
 
     #[test]

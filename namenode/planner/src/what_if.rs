@@ -15,6 +15,7 @@ use cairn_proto::units::size;
 
 use super::chunk_health::{ChunkView, evaluate, replica_limit};
 use super::placement::{self, PlacementRequest, Target, choose_free_target_on, has_room_for_writers};
+use super::trash::Claim;
 use super::{Node, Nodes, space};
 
 /// In the trial, a copy takes more room than its length: by one part in so many.
@@ -159,7 +160,7 @@ pub struct WhatIf {
 }
 
 impl WhatIf {
-    /// Begins a trial. The free space of `nodes` includes the garbage that gives way.
+    /// Begins a trial. The free space of `nodes` includes the garbage and the trash, which give way.
     pub fn new(nodes: Nodes, gone: &BTreeSet<u32>, absence: Absence, policy: WritePolicy) -> WhatIf {
         let mut after = nodes.clone();
         for (id, node) in &mut after {
@@ -222,7 +223,7 @@ impl WhatIf {
 
     /// Adds a chunk to the trial.
     pub fn add(&mut self, id: u64, chunk: ChunkView) {
-        if !chunk.live {
+        if !chunk.live || chunk.claim == Claim::Trash {
             return;
         }
         if survives(&chunk, &self.before, |node| node.liveness != Liveness::Dead).is_none() {
@@ -300,7 +301,9 @@ impl WhatIf {
                 self.moved_parts.entry(first).or_default().push(target);
             }
         }
-        self.count_displaced(chunk, &holders, &added);
+        if chunk.claim == Claim::Files {
+            self.count_displaced(chunk, &holders, &added);
+        }
     }
 
     /// Counts the replicas that are on their class now, and would not be on `holders` with copies on the classes `added`.
@@ -341,7 +344,7 @@ impl WhatIf {
 pub fn needs(chunk: &ChunkView, nodes: &Nodes, leaving: u32) -> bool {
     chunk.replicas.contains(&leaving) && {
         let actions = evaluate(chunk, nodes);
-        actions.missing || (actions.lack > 0 && !actions.is_misplaced)
+        !actions.is_quiet && (actions.missing || (actions.lack > 0 && !actions.is_misplaced))
     }
 }
 

@@ -31,9 +31,11 @@ mod space;
 #[cfg(test)]
 mod tests;
 
+pub use self::datanodes::trash_space::TrashSpace;
 pub use self::repair::commit_recovery::Recovery;
 pub use self::repair::health_map::HealthCounts;
 pub use self::repair::recent_copies::FinishedCopy;
 pub use self::service::ReplicationManager;
 pub use self::service::observation::ChunkTrouble;
+pub use self::service::trash::Urgency;
 pub use self::settings::Settings;

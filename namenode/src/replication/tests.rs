@@ -201,7 +201,7 @@ impl TestLeader {
 
     fn remove(&mut self, chunk: u64) {
         let at = Some(NodeRef { inode: ROOT_INODE, path: format!("f{chunk}").into_bytes().into() });
-        self.run(Op::Unlink(Unlink { at, skip_trash: false }));
+        self.run(Op::Unlink(Unlink { at, skip_trash: false, remover: 0 }));
     }
 
     fn chunk(&self, id: u64) -> Option<Chunk> {

@@ -31,7 +31,7 @@ fn a_namenode_starts_on_a_full_disk_and_refuses_only_new_growth() {
     assert_eq!(client.change_as(1, mkdir("a")), made, "a repetition gets its outcome");
     assert_eq!(error_of(&client.mkdir("b")), Some(ErrorCode::NoSpace));
     assert!(client.exists("a") && !client.exists("b"));
-    assert_eq!(error_of(&client.change(mutation::Op::Rmdir(Rmdir { at: Some(at("a")) }))), None);
+    assert_eq!(error_of(&client.change(mutation::Op::Rmdir(Rmdir { at: Some(at("a")), remover: 0 }))), None);
 
     machine.limit(dir, 1 << 30);
     client.wait_status("space", |status| step(status) == SpaceStep::Normal);

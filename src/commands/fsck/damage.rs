@@ -59,6 +59,7 @@ pub fn classify(chunk: &ChunkInfo) -> State {
     let is_needed =
         chunk.state() == ChunkState::Open || chunk.others.iter().any(|part| part.holders.is_empty());
     match survives {
+        _ if chunk.is_removed => State::Fine,
         None if bad(chunk) == 0 => State::Missing,
         None => State::Corrupt,
         _ if !is_enough => State::Under,

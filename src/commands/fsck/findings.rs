@@ -98,7 +98,7 @@ impl Findings {
 
     /// Adds a chunk to the counts, once.
     pub fn count(&mut self, chunk: &ChunkInfo) {
-        if self.seen.insert(chunk.chunk) {
+        if self.seen.insert(chunk.chunk) && !chunk.is_removed {
             self.tally.chunk(chunk);
             self.tally.misplaced +=
                 u64::from(classify(chunk) == State::Fine && self.topology.is_misplaced(chunk));

@@ -1,4 +1,4 @@
-//! The two kinds of items in the trash, and the arguments that select them.
+//! The items in the trash, however they are stored, and the arguments that select them.
 
 use std::collections::BTreeSet;
 
@@ -8,19 +8,16 @@ use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::ErrorCode;
 use cairn_engine::fs::{FileKind, Removal, RemovedNames, TrashItem};
-use cairn_proto::trash;
+use cairn_proto::trash::{self, REMOVAL_PREFIX};
 use cairn_transfer::pattern::matches_path;
 
-/// Precedes the number of a removal, because the two kinds are counted separately.
-const REMOVAL_PREFIX: char = '@';
-
 /// How the cluster keeps an item.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub enum Stored {
     /// In `/.trash`, where a command or an HDFS gateway has moved it.
     Moved { number: u64, is_kept: bool },
-    /// As the removed names with these numbers, from a mount or an S3 gateway.
-    Removed { first: u64, last: u64 },
+    /// As removed names, from a mount or an S3 gateway.
+    Removed(Removal),
 }
 
 /// A line of `cairn trash ls`.
@@ -36,6 +33,8 @@ pub struct Item {
     end_ns: i64,
     pub names: u64,
     pub bytes: u64,
+    /// A restore would not bring back all that was removed.
+    pub is_incomplete: bool,
 }
 
 impl Item {
@@ -49,12 +48,13 @@ impl Item {
             end_ns: item.time_ns,
             names: item.names,
             bytes: item.bytes,
+            is_incomplete: item.is_incomplete || item.is_kept,
         }
     }
 
     fn removed(removal: &Removal) -> Item {
         Item {
-            stored: Stored::Removed { first: removal.first, last: removal.last },
+            stored: Stored::Removed(removal.clone()),
             path: ClusterPath::new(&removal.path),
             is_directory: removal.kind() == FileKind::Directory,
             uid: removal.uid,
@@ -62,26 +62,40 @@ impl Item {
             end_ns: removal.last_ns,
             names: removal.names,
             bytes: removal.bytes,
+            is_incomplete: removal.is_incomplete(),
         }
     }
 
     /// Returns the argument that selects it.
     pub fn id(&self) -> String {
-        match self.stored {
+        match &self.stored {
             Stored::Moved { number, .. } => number.to_string(),
-            Stored::Removed { last, .. } => format!("{REMOVAL_PREFIX}{last}"),
+            Stored::Removed(removal) => removal.id(),
         }
     }
 
-    /// Whether it does not expire.
-    pub fn is_kept(&self) -> bool {
-        matches!(self.stored, Stored::Moved { is_kept: true, .. })
+    /// Returns the form of [`Item::id`] that released versions have printed.
+    pub fn released_id(&self) -> String {
+        match &self.stored {
+            Stored::Moved { number, .. } => number.to_string(),
+            Stored::Removed(removal) => format!("{REMOVAL_PREFIX}{}", removal.last),
+        }
+    }
+
+    /// Returns the date at which it expires, if it does.
+    pub fn expires_ns(&self, keep_ns: i64) -> Option<i64> {
+        match &self.stored {
+            _ if keep_ns == 0 => None,
+            Stored::Moved { is_kept, .. } => (!is_kept).then(|| self.time_ns.saturating_add(keep_ns)),
+            Stored::Removed(removal) => Some(removal.expires_ns(keep_ns)),
+        }
     }
 }
 
-/// Selects the removed names with these numbers at or below a path.
-pub fn selection(path: &ClusterPath, first: u64, last: u64) -> RemovedNames {
-    RemovedNames { path: path.as_bytes().to_vec().into(), first, last, ..RemovedNames::default() }
+/// Selects the names of a removal.
+pub fn selection(removal: &Removal) -> RemovedNames {
+    let &Removal { first, last, remover, .. } = removal;
+    RemovedNames { path: removal.path.clone(), first, last, remover, ..RemovedNames::default() }
 }
 
 /// Returns `moved` and all removals that the user can restore, oldest first.
@@ -147,13 +161,13 @@ async fn advice_for_missing(client: &Client) -> &'static str {
     if settings.iter().any(|setting| setting.name == trash::UNLINKS_SETTING && setting.value == 0) {
         "mounts and S3 bypass it until root runs `cairn config set trash_unlinks on`; look for a snapshot (`cairn snapshot ls`)"
     } else {
-        "files that it has not kept, such as new or overwritten ones, need a snapshot (`cairn snapshot ls`)"
+        "it may have expired, which takes 10 minutes for a file that was new, or have been purged early (`cairn events`); overwritten files need a snapshot (`cairn snapshot ls`)"
     }
 }
 
 /// Returns the item with this ID, or else the newest one of each path that fits the pattern.
 fn matching(all: &[Item], id: &str, pattern: &ClusterPath) -> Vec<Item> {
-    if let Some(item) = all.iter().find(|item| item.id() == id) {
+    if let Some(item) = all.iter().find(|item| item.id() == id || item.released_id() == id) {
         return vec![item.clone()];
     }
     let mut seen = BTreeSet::new();
@@ -187,7 +201,7 @@ fn newest(path: &ClusterPath, moved: &[TrashItem], parts: Vec<Removal>) -> Optio
     let is_path = |other: &[u8]| ClusterPath::new(other).as_bytes() == path.as_bytes();
     let moved = moved.iter().rev().find(|item| is_path(&item.path)).map(Item::moved);
     let removed_ns = parts.iter().filter(|part| is_path(&part.path)).map(|part| part.last_ns).max();
-    let removed = trash::latest(parts).map(|removal| Item { path: path.clone(), ..Item::removed(&removal) });
+    let removed = trash::latest(path.as_bytes(), parts).as_ref().map(Item::removed);
 
     // What was removed below a new directory of that name does not hide the old one.
     match (moved, removed) {

@@ -30,7 +30,7 @@ const CONCURRENT_PURGES: usize = 32;
 pub enum Trash {
     /// List what is in the trash, oldest first
     Ls(WithConnection<List>),
-    /// Restore items
+    /// Put removed files and trees back
     Restore(WithConnection<Restore>),
     /// Delete items permanently
     Empty(WithConnection<Empty>),
@@ -72,9 +72,7 @@ pub struct Keep {
 pub async fn list(client: Client, args: List) -> Result<()> {
     let list = client.cluster().trash(client.cred(), args.all).await?;
     let items = with_removals(&client, &list.items).await?;
-    let goes = |item: &Item| {
-        (list.keep_ns > 0 && !item.is_kept()).then(|| item.time_ns.saturating_add(list.keep_ns))
-    };
+    let goes = |item: &Item| item.expires_ns(list.keep_ns);
     if args.json {
         // Scripts expect numbers in `items`.
         let mut moved = Vec::new();
@@ -82,12 +80,12 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         for item in &items {
             let (objects, id) = match item.stored {
                 Stored::Moved { number, .. } => (&mut moved, json!(number)),
-                Stored::Removed { .. } => (&mut removals, json!(item.id())),
+                Stored::Removed(_) => (&mut removals, json!(item.released_id())),
             };
             let object = json!({
                 "item": id, "path": item.path.text(), "uid": item.uid,
                 "removed_ns": item.time_ns, "goes_ns": goes(item), "names": item.names, "bytes": item.bytes,
-                "directory": item.is_directory,
+                "directory": item.is_directory, "incomplete": item.is_incomplete,
             });
             objects.push(output::with_bytes(object, "path", item.path.as_bytes()));
         }
@@ -109,6 +107,7 @@ pub async fn list(client: Client, args: List) -> Result<()> {
     let mut table = Table::new(&[">Item", "Removed", "Expires", "User", ">Names", ">Bytes", "Path"]);
     for item in &items {
         let slash = if item.is_directory { "/" } else { "" };
+        let mark = if item.is_incomplete { " (incomplete)" } else { "" };
         table.row(vec![
             item.id(),
             output::local_time(item.time_ns, false),
@@ -116,7 +115,7 @@ pub async fn list(client: Client, args: List) -> Result<()> {
             names.user(item.uid),
             item.names.to_string(),
             output::size(item.bytes),
-            format!("{}{slash}", output::path(&item.path)),
+            format!("{}{slash}{mark}", output::path(&item.path)),
         ]);
     }
     output::print(table.render(0))?;
@@ -151,7 +150,8 @@ pub async fn empty(client: Client, args: Empty) -> Result<()> {
     let moved = client.cluster().trash(client.cred(), args.all).await?.items;
     if args.all {
         purge_each(&client, &item::merge(&moved, &[]), None).await;
-        client.cluster().purge_removed(client.cred(), selection(&ClusterPath::new(b"/"), 0, 0)).await?;
+        let everything = RemovedNames { path: "/".into(), ..RemovedNames::default() };
+        client.cluster().purge_removed(client.cred(), everything).await?;
         note_unlisted(&client, &client.cluster().trash(client.cred(), true).await?.items).await;
         return Ok(());
     }
@@ -177,10 +177,10 @@ async fn purge_each(client: &Client, items: &[Item], owner: Option<u32>) {
 }
 
 async fn purge(client: &Client, item: &Item, owner: Option<u32>) {
-    let purged = match item.stored {
-        Stored::Moved { number, .. } => client.cluster().purge_trash(client.cred(), number).await,
-        Stored::Removed { first, last } => {
-            let names = RemovedNames { owner, ..selection(&item.path, first, last) };
+    let purged = match &item.stored {
+        Stored::Moved { number, .. } => client.cluster().purge_trash(client.cred(), *number).await,
+        Stored::Removed(removal) => {
+            let names = RemovedNames { owner, ..selection(removal) };
             client.cluster().purge_removed(client.cred(), names).await.map(drop)
         }
     };

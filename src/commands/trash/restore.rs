@@ -1,6 +1,4 @@
-//! `cairn trash restore`: puts items back, and says what may be missing.
-
-use std::ops::RangeInclusive;
+//! `cairn trash restore`: puts items back, and fails if anything is missing.
 
 use anyhow::Result;
 use cairn_cli::client::Client;
@@ -8,9 +6,9 @@ use cairn_cli::exit::Usage;
 use cairn_cli::output;
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
-use cairn_engine::fs::{RestoreFromTrash, RestoreRemoved};
+use cairn_engine::fs::{Gap, GapCause, Removal, RestoreFromTrash, RestoreRemoved};
 use cairn_engine::{Error, ErrorCode};
-use cairn_proto::trash::{self, MIN_AGE_SETTING};
+use cairn_proto::trash::{self, OPT_OUT_XATTR};
 use clap::Args;
 
 use super::item::{Stored, find, selection};
@@ -45,36 +43,35 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
     if args.to.is_some() && !into && found.len() > 1 {
         return Err(Usage("--to must be a directory when several items are restored".into()).into());
     }
-    let has_removed_names = found.iter().any(|item| matches!(item.stored, Stored::Removed { .. }));
     for item in found {
         let to = match &args.to {
             Some(to) if into => Some(to.below(item.path.name().unwrap_or(b""))),
             to => to.clone(),
         };
         let aim = to.clone().unwrap_or_else(|| item.path.clone());
-        let restored = match item.stored {
+        let restored = match &item.stored {
             Stored::Moved { number, .. } => {
                 let request =
-                    RestoreFromTrash { item: number, to: to.map(|to| to.node()), parents: args.parents };
+                    RestoreFromTrash { item: *number, to: to.map(|to| to.node()), parents: args.parents };
                 restore_moved(&client, request).await
             }
-            Stored::Removed { first, last } => {
+            Stored::Removed(removal) => {
                 if !args.merge {
                     let Some(found) = client.report.ok(client.stat_if_exists(&aim, false).await) else {
                         continue;
                     };
                     if found.is_some_and(|found| found.is_dir()) {
-                        refuse_merge(&client, &item.path, first..=last, &aim).await?;
+                        refuse_merge(&client, removal, &aim).await?;
                         continue;
                     }
                 }
 
-                let names = Some(selection(&item.path, first, last));
+                let names = Some(selection(removal));
                 let to = to.map(|to| to.as_bytes().to_vec()).unwrap_or_default();
                 let request = RestoreRemoved { names, to: to.into(), parents: args.parents };
                 let restored = restore_removed(&client, request, &aim).await;
                 if restored.is_ok() && item.is_directory {
-                    note_earlier_removals(&client, &item.path, first).await?;
+                    note_other_removals(&client, removal).await?;
                 }
                 restored
             }
@@ -83,22 +80,17 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
             client.report.failed(refusal(&aim, error, args.parents));
         }
     }
-    if has_removed_names && client.report.failures() == 0 {
-        note_young_files(&client).await;
-    }
     Ok(())
 }
 
 /// Lists what would come back into a directory that may be in use. Programs remove files on purpose, too, and an old
 /// journal beside a database damages it. Only the user knows which removal was the mistake.
-async fn refuse_merge(
-    client: &Client,
-    path: &ClusterPath,
-    numbers: RangeInclusive<u64>,
-    aim: &ClusterPath,
-) -> Result<()> {
-    let mut parts = client.cluster().list_removed(client.cred(), path.as_bytes()).await.at(path)?;
-    parts.retain(|part| numbers.contains(&part.last));
+async fn refuse_merge(client: &Client, wanted: &Removal, aim: &ClusterPath) -> Result<()> {
+    let mut parts = client.cluster().list_removed(client.cred(), &wanted.path).await.at(aim)?;
+    parts.retain(|part| {
+        (wanted.first..=wanted.last).contains(&part.last)
+            && wanted.remover.is_none_or(|own| own == part.remover())
+    });
     let removals = trash::joined(parts);
     for removal in removals.iter().take(MAX_REPORTED) {
         let time = output::local_time(removal.last_ns, false);
@@ -115,33 +107,51 @@ async fn refuse_merge(
     Ok(())
 }
 
-/// Reports names below a restored path that were removed before number `first`: a pause divides an `rm -r`.
-async fn note_earlier_removals(client: &Client, path: &ClusterPath, first: u64) -> Result<()> {
-    let parts = client.cluster().list_removed(client.cred(), path.as_bytes()).await.at(path)?;
-    if parts.iter().any(|part| part.last < first && part.files > 0) {
-        client
-            .report
-            .note(format!("{path}: what was removed there earlier stays in the trash; see `cairn trash ls`"));
+/// Reports what was removed below a restored path before: several commands may have removed one tree. Programs remove young
+/// files all the time.
+async fn note_other_removals(client: &Client, restored: &Removal) -> Result<()> {
+    let path = ClusterPath::new(&restored.path);
+    let parts = client.cluster().list_removed(client.cred(), &restored.path).await.at(&path)?;
+    let is_other = |part: &Removal| part.last < restored.first || part.remover() != restored.remover();
+    if parts
+        .iter()
+        .any(|part| part.first < restored.last && is_other(part) && part.files > 0 && !part.is_young)
+    {
+        client.report.note(format!(
+            "{path}: what was removed there earlier, or by another process, stays in the trash; see `cairn trash ls`"
+        ));
     }
     Ok(())
-}
-
-/// Reports the files that a restored tree may lack.
-async fn note_young_files(client: &Client) {
-    let settings = client.cluster().settings().await.unwrap_or_default();
-    let min_age = settings.iter().find(|setting| setting.name == MIN_AGE_SETTING && setting.value > 0);
-    if let Some(min_age) = min_age {
-        let age = output::span(min_age.value);
-        client.report.note(format!("files that were less than {age} old at their removal were not kept"));
-    }
 }
 
 async fn restore_moved(client: &Client, request: RestoreFromTrash) -> Result<(), Error> {
     let restored = client.cluster().restore(client.cred(), request).await?;
-    let part =
-        if restored.is_kept { " in part: all but other users' protected files had expired" } else { "" };
-    client.report.note(format!("{} is back{part}", ClusterPath::new(&restored.path)));
+    let path = ClusterPath::new(&restored.path);
+    if restored.is_kept {
+        client.report.failed(format!(
+            "{path}: incomplete: all but other users' protected files had expired; look for the rest in a snapshot"
+        ));
+    } else {
+        client.report.note(format!("{path} is back"));
+    }
     Ok(())
+}
+
+/// Describes a directory that has come back without some entries.
+fn describe_gap(gap: &Gap) -> String {
+    let cause = match gap.cause() {
+        GapCause::Exempt => format!("it has the attribute {OPT_OUT_XATTR}"),
+        GapCause::Permission => "you lack the permission; have root restore the rest with --merge".into(),
+        GapCause::Expired => "expired".into(),
+        GapCause::Purged | GapCause::Unspecified => {
+            "purged early, by the cluster (see `cairn events`) or by `cairn trash empty`".into()
+        }
+    };
+    format!(
+        "{}: incomplete, {} missing: {cause}",
+        ClusterPath::new(&gap.path),
+        output::entries(gap.entries.unsigned_abs())
+    )
 }
 
 async fn restore_removed(client: &Client, request: RestoreRemoved, aim: &ClusterPath) -> Result<(), Error> {
@@ -153,7 +163,8 @@ async fn restore_removed(client: &Client, request: RestoreRemoved, aim: &Cluster
         client.report.failed(refusal(&ClusterPath::new(&entry.path), error, parents));
     }
 
-    // Not "is back": the trash may not have had all of the tree.
+    done.gaps.iter().for_each(|gap| client.report.failed(describe_gap(gap)));
+
     let restored = format!("{aim}: restored {}, {}", output::entries(done.names), output::size(done.bytes));
     match (done.names, staying) {
         (0, 0) => client.report.failed(format!("{aim}: not restored: it has left the trash meanwhile")),

@@ -116,6 +116,65 @@ fn the_commands_cover_both_kinds_of_items() {
     assert_eq!(read("d/theirs"), "x\n");
 }
 
+/// Commits twice, and leaves the second commit in the write-ahead log, as a program does that still runs.
+const SQLITE_WRITER: &str = r#"
+import os, sqlite3
+database = sqlite3.connect("project/app.db", isolation_level=None)
+database.execute("create table t(n)")
+database.execute("insert into t values (1)")
+database.execute("pragma journal_mode = wal")
+database.execute("insert into t values (2)")
+os._exit(0)
+"#;
+
+const SQLITE_CHECK: &str = r#"
+import sqlite3
+database = sqlite3.connect("project/app.db")
+assert database.execute("pragma integrity_check").fetchall() == [("ok",)]
+assert database.execute("select n from t").fetchall() == [(1,), (2,)]
+"#;
+
+#[test]
+fn a_repository_and_a_database_that_were_just_in_use_come_back_whole() {
+    if !is_installed("git") || !is_installed("python3") {
+        return;
+    }
+    let Some((cluster, point)) = mounted(&[]) else { return };
+    cluster.ok(&["config", "unset", "trash_min_age_ms"]);
+    let git = "export GIT_CONFIG_GLOBAL=/dev/null; git='git -C project -c user.name=test -c user.email=test@localhost'";
+    let names = cluster.scratch("names");
+
+    // Both programs remove files of their own just before, such as locks and a journal.
+    shell(
+        &point,
+        &format!(
+            "{git}; mkdir project; $git init -q; echo one > project/f; $git add f; $git commit -qm one
+         python3 -c '{SQLITE_WRITER}'; test -s project/app.db-wal
+         find project | sort > '{}'; rm -rf project",
+            text(&names)
+        ),
+    );
+
+    cluster.ok(&["trash", "restore", "/project"]);
+    shell(&point, &format!("find project | sort | diff '{}' -", text(&names)));
+    shell(
+        &point,
+        &format!("{git}; $git fsck --strict; $git diff --exit-code HEAD; python3 -c '{SQLITE_CHECK}'"),
+    );
+}
+
+#[test]
+fn an_incomplete_tree_is_marked_and_its_restore_fails() {
+    let Some((cluster, point)) = mounted(&[]) else { return };
+    shell(&point, "mkdir -p tree/part; echo x | tee tree/stays tree/part/goes; rm -r tree");
+    cluster.ok(&["trash", "empty", "/tree/part/goes"]);
+    assert!(cluster.ok(&["trash", "ls"]).ends_with("/tree/ (incomplete)\n"));
+
+    let report = cluster.fails(&["trash", "restore", "/tree"]);
+    assert!(report.contains("/tree/part: incomplete, 1 file or directory missing"), "{report}");
+    assert_eq!(cluster.ok(&["cat", "/tree/stays"]), "x\n");
+}
+
 #[test]
 fn a_file_is_restored_while_it_is_open() {
     let Some((cluster, point)) = mounted(&[]) else { return };
@@ -140,15 +199,12 @@ fn what_is_deleted_for_good_is_not_kept() {
     shell(&point, "mkdir -p tree rolled scratch/deep");
     cluster.ok(&["snapshot", "create", "/rolled", "s"]);
     cluster.ok(&["dfs", "-setfattr", "-n", "user.cairn.skip_trash", "/scratch"]);
-    shell(&point, "touch empty; echo x | tee kept a b tree/f rolled/f scratch/deep/f young off");
+    shell(&point, "echo x | tee kept a b tree/f rolled/f scratch/deep/f off");
 
     cluster.ok(&["rm", "-r", "--skip-trash", "/a", "/tree"]);
     cluster.ok(&["dfs", "-rm", "-skipTrash", "/b"]);
     cluster.ok(&["snapshot", "restore", "--delete", "/rolled", "s"]);
-    shell(&point, "test ! -e rolled/f; rm kept empty scratch/deep/f");
-    cluster.ok(&["config", "set", "trash_min_age_ms", "1h"]);
-    shell(&point, "rm young");
-    keep_new_files(&cluster);
+    shell(&point, "test ! -e rolled/f; rm kept scratch/deep/f");
     cluster.ok(&["trash", "keep", "off"]);
     shell(&point, "rm off");
     assert_eq!(listed(&cluster), ["/kept"]);

@@ -107,17 +107,31 @@ impl Cluster {
 
     /// Removes a name that is not a directory. The trash may keep it.
     pub async fn unlink(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<()> {
-        self.mutate(cred, Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: false })).await.map(drop)
+        self.unlink_for(cred, at, 0).await
+    }
+
+    /// As [`Cluster::unlink`], for a known process. The trash restores together what has the same `remover`.
+    pub async fn unlink_for(&self, cred: &fs::Cred, at: fs::NodeRef, remover: u64) -> Result<()> {
+        self.mutate(cred, Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: false, remover }))
+            .await
+            .map(drop)
     }
 
     /// As [`Cluster::unlink`], without the trash.
     pub async fn unlink_for_good(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<()> {
-        self.mutate(cred, Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: true })).await.map(drop)
+        self.mutate(cred, Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: true, remover: 0 }))
+            .await
+            .map(drop)
     }
 
     /// Removes an empty directory.
     pub async fn rmdir(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<()> {
-        self.mutate(cred, Mutate::Rmdir(fs::Rmdir { at: Some(at) })).await.map(drop)
+        self.rmdir_for(cred, at, 0).await
+    }
+
+    /// As [`Cluster::rmdir`], with the `remover` of [`Cluster::unlink_for`].
+    pub async fn rmdir_for(&self, cred: &fs::Cred, at: fs::NodeRef, remover: u64) -> Result<()> {
+        self.mutate(cred, Mutate::Rmdir(fs::Rmdir { at: Some(at), remover })).await.map(drop)
     }
 
     /// Changes attributes, of a file that is open here after all earlier writes are committed. To change the

@@ -1,7 +1,7 @@
 //! The names that the trash keeps after `unlink` and `rmdir`. The leader lists, restores and purges them in bounded steps.
 
 use cairn_proto::limits::LEVEL_0_4;
-use cairn_proto::{Result, fs};
+use cairn_proto::{Result, fs, trash};
 use fs::mutation::Op;
 
 use crate::Cluster;
@@ -26,7 +26,7 @@ impl Cluster {
         }
     }
 
-    /// Puts removed names back. Returns the sum of all steps.
+    /// Puts removed names back. Returns the sum of all steps, whose gaps are the directories that lack entries.
     pub async fn restore_removed(&self, cred: &fs::Cred, ask: fs::RestoreRemoved) -> Result<fs::RemovedStep> {
         let names = ask.names.clone().unwrap_or_default();
         let step = |names| Op::RestoreRemoved(fs::RestoreRemoved { names: Some(names), ..ask.clone() });
@@ -54,8 +54,11 @@ impl Cluster {
             sum.names += done.names;
             sum.bytes += done.bytes;
             sum.kept.extend(done.kept);
+            sum.gaps.extend(done.gaps);
             names.cursor = done.next;
             if names.cursor.is_none() {
+                sum.gaps = trash::summed(sum.gaps);
+                sum.gaps.retain(|gap| gap.entries > 0);
                 return Ok(sum);
             }
         }

@@ -65,7 +65,7 @@ impl UserRights<'_> {
                 may_create(at, *gid)
             }
             Op::Unlink(fs::Unlink { at, .. })
-            | Op::Rmdir(fs::Rmdir { at })
+            | Op::Rmdir(fs::Rmdir { at, .. })
             | Op::Link(fs::Link { at, .. }) => self.may_change_name(at),
             Op::Rename(ask) => {
                 let (from, to) = place(&ask.from).zip(place(&ask.to))?;

@@ -40,7 +40,7 @@ impl Item {
             | Op::Symlink(fs::Symlink { at, .. })
             | Op::Link(fs::Link { at, .. })
             | Op::Unlink(fs::Unlink { at, .. })
-            | Op::Rmdir(fs::Rmdir { at }) => [entry(at), None],
+            | Op::Rmdir(fs::Rmdir { at, .. }) => [entry(at), None],
             Op::Rename(ask) => [entry(&ask.from), entry(&ask.to)],
             Op::SetAttr(ask) if ask.mode.or(ask.uid).or(ask.gid).is_some() => {
                 [own(&ask.at, Item::Rights), None]

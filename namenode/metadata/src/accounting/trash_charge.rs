@@ -1,4 +1,5 @@
-//! Items of the trash stay charged to the quotas that they came from, and give way to new files there.
+//! At feature level 12, items of the trash stay charged to the quotas that they came from, and give way to new files there. Later
+//! ones are charged to no quota, like removed names.
 //!
 //! No change is refused for the trash's sake, so limits and reservations need not know of it. Growth into the room of the
 //! items only marks the quota, and the leader purges its oldest items until the rest fits. A removal or a lower limit marks
@@ -86,7 +87,7 @@ fn exceeds(
 
 /// Charges a new item to the quotas at and above the directory that it came from.
 pub(crate) fn charge(batch: &mut Batch, item: u64, origin: u64) -> Result<(), StoreError> {
-    if batch.meta.feature_level < LEVEL_0_4 {
+    if batch.meta.feature_level != LEVEL_0_4 {
         return Ok(());
     }
 

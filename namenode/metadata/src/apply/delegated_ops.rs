@@ -102,7 +102,7 @@ fn named_inodes(delegated_op: &DelegatedOp) -> [Option<u64>; 2] {
             | Op::Mknod(Mknod { at, .. })
             | Op::Symlink(Symlink { at, .. })
             | Op::Unlink(Unlink { at, .. })
-            | Op::Rmdir(Rmdir { at })
+            | Op::Rmdir(Rmdir { at, .. })
             | Op::Link(Link { at, .. })
             | Op::SetAttr(SetAttr { at, .. })
             | Op::SetXattr(SetXattr { at, .. })
@@ -248,7 +248,7 @@ fn perform(
         | Op::Mknod(Mknod { at, .. })
         | Op::Symlink(Symlink { at, .. })
         | Op::Unlink(Unlink { at, .. })
-        | Op::Rmdir(Rmdir { at })
+        | Op::Rmdir(Rmdir { at, .. })
         | Op::Link(Link { at, .. }) => check_delegated(batch, session, at)?,
         Op::Rename(request) => {
             check_delegated(batch, session, &request.from)?;

@@ -152,7 +152,7 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::ReduceBacklogs(request) if session == 0 => backlog::reduce(batch, &request.inodes),
         Op::RunSchedule(request) if session == 0 => schedule::run(batch, request),
         Op::RecordBackup(request) if session == 0 => backup_hold::record(batch, request),
-        Op::ReviewPolicy(request) if session == 0 => policy::review(batch, request.chunk),
+        Op::ReviewPolicy(request) if session == 0 => policy::review(batch, request),
         Op::RecordClasses(request) if session == 0 => classes::record(batch, request),
         Op::RecordRollback(request) if session == 0 => restore::record_rollback(batch, request.chunk),
         Op::SettleChunk(request) if session == 0 => restore::settle(batch, request),

@@ -11,6 +11,7 @@ use crate::data::tiers::{self, Demand, OUTDATED};
 use crate::data::{live_pieces, tier_review};
 use crate::key::Key;
 use crate::store::{StoreError, Table, View};
+use crate::trash::membership::Membership;
 use crate::{key, records, time};
 
 /// The lists in [`Table::ChunkList`] that are ordered by `until_ns` and by `from_ns`.
@@ -113,11 +114,17 @@ pub fn split(view: &dyn View, id: u64) -> Result<Option<Split>, StoreError> {
 
 /// Returns the runs of a chunk, as a review finds them, each with its offset.
 fn runs(view: &dyn View, id: u64) -> Result<Vec<(u64, TierGroup)>, StoreError> {
-    let date_ns = time::date(&records::meta(view)?.unwrap_or_default());
+    let meta = records::meta(view)?.unwrap_or_default();
+    let (date_ns, mut trash) = (time::date(&meta), Membership::new(&meta));
     let mut runs: Vec<(u64, TierGroup)> = Vec::new();
     for extent in live_pieces::references(view, id, usize::MAX)? {
         let Some((file, _)) = extent.file else { continue };
-        let demand = Demand::of(&tier_review::referring_file(view, file)?, date_ns);
+        let inode = tier_review::referring_file(view, file)?;
+        if trash.has(view, file, &inode)? {
+            continue;
+        }
+
+        let demand = Demand::of(&inode, date_ns);
         match runs.last_mut() {
             Some((start, run)) if extent.offset < *start + run.bytes => {
                 let added = (extent.offset + extent.length).saturating_sub(*start + run.bytes);

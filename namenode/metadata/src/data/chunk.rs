@@ -54,6 +54,7 @@ pub(crate) fn info(view: &dyn View, id: u64, chunk: &Chunk) -> Result<ChunkInfo,
         computed_by,
         others,
         classes: chunk.classes,
+        is_removed: false,
     })
 }
 

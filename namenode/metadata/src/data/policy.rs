@@ -8,8 +8,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use cairn_proto::fs::{ChunkState, Extent, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, SHARED_CHUNKS};
+use cairn_proto::fs::{ChunkState, Extent, ReviewPolicy, outcome};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, LEVEL_0_5, SHARED_CHUNKS};
 use cairn_proto::store::{Chunk, ChunkShare, Inode, PolicyState, Relabeling, Tier};
 
 use crate::data::tiers::{self, Demand};
@@ -114,7 +114,12 @@ pub(crate) fn usage_changed(chunk: &mut Chunk, change: i64, date_ns: i64) {
 }
 
 /// Gives a sealed chunk with a stale policy that of its present users. A removal does not, as it would read all of them.
-pub(crate) fn review(batch: &mut Batch, id: u64) -> ApplyResult<outcome::Result> {
+pub(crate) fn review(batch: &mut Batch, request: &ReviewPolicy) -> ApplyResult<outcome::Result> {
+    if !request.outdated.is_empty() && batch.meta.feature_level >= LEVEL_0_5 {
+        return tiers::outdate_existing(batch, &request.outdated).map(|()| NOTHING);
+    }
+
+    let id = request.chunk;
     let mut chunk = batch.chunk(id)?;
     if chunk.tiers.is_some() {
         return tier_review::step(batch, id).map(|_| NOTHING);

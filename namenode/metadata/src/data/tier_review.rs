@@ -1,12 +1,12 @@
 //! Derives the protection, the classes and the next due date of a chunk from all of its users, in bounded steps.
 //!
-//! The protection serves every file and every version in a snapshot. The classes follow the files, or the snapshots if
-//! there are no files. Extents that overlap, as those of clones do, form a *run*: compaction cannot part them, so they
+//! The protection serves every file and every version in a snapshot. The classes follow the files outside of the trash, or the
+//! others if there are none. Extents that overlap, as those of clones do, form a *run*: compaction cannot part them, so they
 //! count as one user. A chunk whose runs stay in different tiers is *divided*.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use cairn_proto::store::{Chunk, ChunkTiers, Inode, PolicyState, Tier, TierGroup, TierReview};
 
@@ -17,6 +17,7 @@ use crate::error::ApplyResult;
 use crate::snapshot::kept_refs;
 use crate::snapshot::view::SnapshotView;
 use crate::store::{StoreError, Table, View};
+use crate::trash::membership::Membership;
 use crate::txn::batch::Batch;
 use crate::{key, records};
 
@@ -26,6 +27,8 @@ const RECORDS_PER_STEP: usize = if cfg!(test) { 16 } else { 4096 };
 const SETTLE_NS: i64 = 5 * SECOND_NS;
 /// Interval of reviews while a snapshot may hold the protection up. If it shares all extents, its end changes no chunk.
 const SNAPSHOT_INTERVAL_NS: i64 = 86_400 * SECOND_NS;
+/// Interval of reviews while files in the trash may ask for other classes. Their restore changes no chunk.
+const TRASH_INTERVAL_NS: i64 = 3600 * SECOND_NS;
 /// Interval of attempts while the users of kept extents cannot be found.
 const RETRY_NS: i64 = 10 * SECOND_NS;
 
@@ -48,6 +51,7 @@ pub(super) fn step(batch: &mut Batch, id: u64) -> ApplyResult<usize> {
         view: &*batch,
         date_ns: batch.date,
         has_snapshots: batch.meta.snapshots > 0,
+        trash: Membership::new(&batch.meta),
         found: state.review.take().unwrap_or_default(),
         read: 0,
     };
@@ -98,10 +102,14 @@ fn conclude(batch: &Batch, chunk: &mut Chunk, mut found: TierReview, divided_ns:
         leading: Some(leading),
         is_mixed: found.is_mixed,
         records: found.records,
+        removed_bytes: found.removed_bytes,
         ..ChunkTiers::default()
     };
     if found.is_mixed && found.has_lost_bytes {
         tiers::review_soon(&mut state, batch.date);
+    }
+    if found.is_mixed && found.removed_bytes > 0 {
+        tiers::review_after(&mut state, batch.date, TRASH_INTERVAL_NS);
     }
     if batch.meta.snapshots > 0 && Policy::of_tier(strongest) != Policy::of_tier(leading) {
         tiers::review_after(&mut state, batch.date, SNAPSHOT_INTERVAL_NS);
@@ -141,6 +149,18 @@ pub(super) fn extended(group: Option<TierGroup>, demand: Demand, bytes: u64) -> 
     TierGroup { tier: Some(tier), is_young: leading.is_young, bytes: group.bytes + bytes }
 }
 
+/// Adds an extent to the last run, or begins the next one with it.
+fn add_to_run(found: &mut TierReview, demand: Demand, extent: Range<u64>) {
+    if extent.start >= found.run_end {
+        end_run(found);
+        found.run_end = extent.start;
+    }
+
+    let added = extent.end.saturating_sub(found.run_end);
+    found.run = Some(extended(found.run, demand, added));
+    found.run_end += added;
+}
+
 /// Adds the last run to the group of its tier.
 fn end_run(found: &mut TierReview) {
     let Some(run) = found.run.take() else { return };
@@ -158,6 +178,7 @@ struct Step<'a> {
     view: &'a dyn View,
     date_ns: i64,
     has_snapshots: bool,
+    trash: Membership,
     found: TierReview,
     /// Number of records that it has read.
     read: usize,
@@ -196,15 +217,11 @@ impl Step<'_> {
                 Entry::Vacant(unknown) => *unknown.insert(self.add_file(id)?),
             };
 
-            let found = &mut self.found;
-            if offset >= found.run_end {
-                end_run(found);
-                found.run_end = offset;
+            match demand {
+                Some(demand) => add_to_run(&mut self.found, demand, offset..offset + length),
+                None => self.found.removed_bytes += length,
             }
-            let added = (offset + length).saturating_sub(found.run_end);
-            found.run = Some(extended(found.run, demand, added));
-            found.run_end += added;
-            found.after = at.into();
+            self.found.after = at.into();
             self.read += 1;
         }
 
@@ -238,14 +255,20 @@ impl Step<'_> {
         Ok(true)
     }
 
-    /// Adds a file, and the versions that may share its extents.
-    fn add_file(&mut self, id: u64) -> Result<Demand, StoreError> {
-        let demand = self.add(&referring_file(self.view, id)?);
+    /// Adds a file, and the versions that may share its extents. Returns its demand, unless it is in the trash.
+    fn add_file(&mut self, id: u64) -> Result<Option<Demand>, StoreError> {
+        let file = referring_file(self.view, id)?;
+        let demand = self.add(&file);
+        self.add_sharing_versions(id, key::SEQ_END)?;
+
+        if self.trash.has(self.view, id, &file)? {
+            self.found.kept = Some(extended(self.found.kept, demand, 0));
+            return Ok(None);
+        }
         if demand.is_aged {
             self.found.split_ns = earlier(self.found.split_ns, demand.deadline_ns);
         }
-        self.add_sharing_versions(id, key::SEQ_END)?;
-        Ok(demand)
+        Ok(Some(demand))
     }
 
     /// Adds the versions of a file, in snapshots before `end`, whose extents are outside of the inode. No index has those.

@@ -9,7 +9,7 @@ use cairn_proto::store::{Chunk, ChunkTiers, Inode, PolicyState, Tier};
 use crate::data::policy::{self, Policy};
 use crate::data::{classes, stripe};
 use crate::error::ApplyResult;
-use crate::records::InodeRef;
+use crate::records::{self, InodeRef};
 use crate::txn::batch::Batch;
 
 pub(super) const SECOND_NS: i64 = 1_000_000_000;
@@ -109,6 +109,16 @@ pub(super) fn admit(batch: &mut Batch, id: u64, file: &Inode) -> ApplyResult<()>
 pub(crate) fn outdate(batch: &mut Batch, id: u64) -> ApplyResult<()> {
     let chunk = batch.chunk(id)?;
     store_outdated(batch, id, chunk);
+    Ok(())
+}
+
+/// As [`outdate`], for those of the chunks that still exist and have tiers.
+pub(super) fn outdate_existing(batch: &mut Batch, ids: &[u64]) -> ApplyResult<()> {
+    for &id in ids {
+        if let Some(chunk) = records::chunk(batch, id)?.filter(|chunk| chunk.tiers.is_some()) {
+            store_outdated(batch, id, chunk);
+        }
+    }
     Ok(())
 }
 

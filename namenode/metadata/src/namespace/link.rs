@@ -47,7 +47,7 @@ pub(crate) fn unlink(batch: &mut Batch, cred: &Cred, request: &Unlink) -> ApplyR
     }
 
     if !request.skip_trash {
-        removed_names::keep(batch, &mut place, &mut victim)?;
+        removed_names::keep(batch, &mut place, &mut victim, request.remover)?;
     }
     remove_entry(batch, &mut place.parent, &place.name, &mut victim)?;
     drop_link(batch, victim)?;
@@ -66,7 +66,7 @@ pub(crate) fn rmdir(batch: &mut Batch, cred: &Cred, request: &Rmdir) -> ApplyRes
         return Err(ErrorCode::NotEmpty.because(path::shown(&place.name)).into());
     }
 
-    removed_names::keep(batch, &mut place, &mut victim)?;
+    removed_names::keep(batch, &mut place, &mut victim, request.remover)?;
     remove_entry(batch, &mut place.parent, &place.name, &mut victim)?;
     delete_directory(batch, victim)?;
     removed_names::evict(batch)?;

@@ -246,7 +246,12 @@ impl<'a> Step<'a> {
 }
 
 /// Whether a directory is another user's, and has entries or snapshots that this one may not remove.
-fn is_protected(view: &dyn View, cred: &Cred, id: u64, directory: &Inode) -> Result<bool, StoreError> {
+pub(crate) fn is_protected(
+    view: &dyn View,
+    cred: &Cred,
+    id: u64,
+    directory: &Inode,
+) -> Result<bool, StoreError> {
     let may_empty = permits(cred, directory, READ | WRITE | SEARCH);
     Ok(cred.uid != directory.uid
         && ((directory.entries > 0 && !may_empty) || dir_usage::tree(view, id)?.snapshot != 0))

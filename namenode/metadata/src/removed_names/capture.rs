@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::credentials::is_protected;
 use cairn_proto::fs::{FileKind, ListedXattr};
-use cairn_proto::limits::MAX_PATH;
+use cairn_proto::limits::{LEVEL_0_5, MAX_PATH};
 use cairn_proto::store::{Inode, InodeRights, Meta, RemovedName};
 use cairn_proto::trash::{MIN_AGE_SETTING, OPT_OUT_XATTR, UNLINKS_SETTING};
 
+use super::gaps::Removing;
 use super::{DEFAULT_MIN_AGE_MS, rights, table};
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
@@ -18,7 +19,7 @@ use crate::records::InodeRef;
 use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{key, settings};
+use crate::{key, schedule, settings};
 
 /// Maximum size of the extended attributes in the record of a directory.
 const MAX_XATTR_BYTES: usize = 256 << 10;
@@ -78,14 +79,16 @@ pub(crate) fn inherit_age(batch: &mut Batch, heir: &mut InodeRef, replaced: &Ino
 
 /// Records a name that is about to be removed, if the trash keeps it. The caller stores the victim and its parent,
 /// and calls [`super::evict`] after that.
-pub(crate) fn keep(batch: &mut Batch, place: &mut EntryRef, victim: &mut InodeRef) -> ApplyResult<()> {
-    let kind = victim.inode.kind();
-    if !is_on(&batch.meta) || kind == FileKind::Socket {
-        return Ok(());
-    }
+pub(crate) fn keep(
+    batch: &mut Batch,
+    place: &mut EntryRef,
+    victim: &mut InodeRef,
+    remover: u64,
+) -> ApplyResult<()> {
     let min_age_ms = settings::value(&batch.meta, MIN_AGE_SETTING).unwrap_or(DEFAULT_MIN_AGE_MS);
     let is_young = creation_ms(batch).abs_diff(victim.inode.created_ms) < min_age_ms;
-    if is_young {
+    let keeps_whole_trees = batch.meta.feature_level >= LEVEL_0_5;
+    if !is_on(&batch.meta) || (!keeps_whole_trees && (is_young || victim.inode.kind() == FileKind::Socket)) {
         return Ok(());
     }
 
@@ -93,15 +96,39 @@ pub(crate) fn keep(batch: &mut Batch, place: &mut EntryRef, victim: &mut InodeRe
     if batch.removal_site.directory != place.parent.id {
         batch.removal_site = Site::read(batch, &place.parent)?;
     }
-    let site = &batch.removal_site;
-    let path = [&site.path[..], &place.name[..]].join(&b'/');
-    if site.is_exempt || path.len() > MAX_PATH || system_dirs::is_reserved(&path) {
+    let path = [&batch.removal_site.path[..], &place.name[..]].join(&b'/');
+    if system_dirs::is_reserved(&path) {
         return Ok(());
     }
 
-    // An old file may have been moved into a young directory, and needs it to come back. So that counts as old now.
-    place.parent.inode.created_ms = place.parent.inode.created_ms.min(victim.inode.created_ms);
+    // A name that is not kept counts, too, so that a restore can report it.
+    let removing = Removing { path: &path, remover, now_ns: batch.now };
+    let entries = removing.taken_from(&victim.inode);
+    if keeps_whole_trees {
+        removing.count_in(&mut place.parent.inode, entries.map_or(batch.now, |taken| taken.first_ns));
+    }
+    if batch.removal_site.is_exempt || path.len() > MAX_PATH {
+        return Ok(());
+    }
 
+    let mut record = describe(batch, place, victim)?;
+    if keeps_whole_trees {
+        record.remover = Some(remover);
+        record.is_young = is_young && entries.is_none();
+        record.entries = entries;
+        take_limits(batch, victim, &mut record)?;
+    } else {
+        // An old file may have been moved into a young directory, and needs it to come back. So that counts as old now.
+        place.parent.inode.created_ms = place.parent.inode.created_ms.min(victim.inode.created_ms);
+    }
+
+    victim.inode.removed_names += u32::from(record.inode != 0);
+    table::insert(batch, &path, record);
+    Ok(())
+}
+
+/// Returns the record of a name in the directory of the batch's site.
+fn describe(batch: &Batch, place: &EntryRef, victim: &InodeRef) -> Result<RemovedName, StoreError> {
     let mut record = RemovedName {
         time_ns: batch.now,
         kind: victim.inode.kind,
@@ -111,19 +138,30 @@ pub(crate) fn keep(batch: &mut Batch, place: &mut EntryRef, victim: &mut InodeRe
         overwrites: victim.inode.overwrites,
         parent: Some(rights::of(&place.parent.inode, 0)),
         parent_mtime_ns: place.parent.inode.mtime_ns,
-        guards: site.guards.clone(),
+        guards: batch.removal_site.guards.clone(),
         ..RemovedName::default()
     };
-    if kind == FileKind::Directory {
-        let undelegated = Inode { delegated_to: 0, delegated_quota: 0, ..victim.inode.clone() };
-        record.directory = Some(Box::new(undelegated));
+
+    if victim.inode.kind() == FileKind::Directory {
+        let at_rest =
+            Inode { delegated_to: 0, delegated_quota: 0, removals: Vec::new(), ..victim.inode.clone() };
+        record.directory = Some(Box::new(at_rest));
         record.xattrs = xattrs(batch, victim.id)?;
     } else {
         record.inode = victim.id;
         record.rights = Some(rights::of(&victim.inode, 0));
-        victim.inode.removed_names += 1;
     }
-    table::insert(batch, &path, &record);
+    Ok(record)
+}
+
+/// Moves the quota and the schedules of a directory into its record.
+fn take_limits(batch: &mut Batch, victim: &InodeRef, record: &mut RemovedName) -> Result<(), StoreError> {
+    if victim.inode.kind() == FileKind::Directory {
+        let tree = dir_usage::tree(batch, victim.id)?;
+        record.max_inodes = tree.max_inodes;
+        record.max_bytes = tree.max_bytes;
+        record.schedules = schedule::take(batch, victim.id)?;
+    }
     Ok(())
 }
 

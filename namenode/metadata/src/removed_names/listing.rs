@@ -25,13 +25,14 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &RemovedNames) -> Appl
         let is_directory = record.kind() == FileKind::Directory;
         let is_blank = is_directory || (record.kind() == FileKind::File && record.size == 0);
 
-        // A name counts for the highest directory above it that was removed after it.
+        // A name counts for the highest directory above it that was removed after it, by the same process.
         let previous = std::mem::replace(&mut path, Bytes::from(entry.path()));
         trees.retain(|tree| previous.get(..tree.length as usize).is_some_and(|above| is_in(&path, above)));
-        let top = trees.iter().copied().find(|tree| tree.number > entry.number());
+        let remover = record.remover();
+        let top = trees.iter().copied().find(|tree| tree.number > entry.number() && tree.remover == remover);
         let is_inside = top.is_some_and(|tree| (tree.length as usize) < path.len());
         if is_directory && top.is_none() {
-            trees.push(RemovedTree { length: path.len() as u32, number: entry.number() });
+            trees.push(RemovedTree { length: path.len() as u32, number: entry.number(), remover });
         }
 
         let date_ns = time::date_at(&meta, record.time_ns);
@@ -46,6 +47,9 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &RemovedNames) -> Appl
             names: 1,
             files: u64::from(!is_blank),
             bytes: record.bytes,
+            remover: record.remover,
+            missing: record.entries.map_or(0, |taken| taken.count as i64) - i64::from(is_inside),
+            is_young: record.is_young && !is_inside,
         });
     }
     let next = next.map(|cursor| RemovedCursor { path, trees, ..cursor });

@@ -4,6 +4,7 @@
 //! directory has all its attributes. Any other leads to its inode, which is *retained* instead of deleted.
 
 mod capture;
+mod gaps;
 mod listing;
 mod purge;
 mod restoration;
@@ -11,13 +12,14 @@ mod rights;
 mod table;
 
 pub(crate) use capture::{Site, creation_ms, inherit_age, keep};
+pub(crate) use gaps::went_with_directory;
 pub(crate) use listing::list;
-pub use purge::{Need, next_expiry};
+pub use purge::{MetadataSpace, next_expiry};
 pub(crate) use purge::{evict, expire, purge, retain};
 pub(crate) use restoration::restore;
-pub(crate) use table::check;
+pub(crate) use table::{by_number, check, first_after, young_after};
 
-/// Age below which a file is not kept, unless the cluster has another setting.
+/// Age below which a file is young, unless the cluster has another setting.
 pub const DEFAULT_MIN_AGE_MS: u64 = 60_000;
 /// Maximum number of removed names, unless the cluster has another setting.
 pub const DEFAULT_MAX_NAMES: u64 = 1_000_000;

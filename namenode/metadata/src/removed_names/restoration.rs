@@ -4,16 +4,15 @@
 //! No symbolic link is followed: another user may have put one in the place of a directory.
 
 use cairn_proto::fs::{Cred, FileKind, KeptEntry, RemovedCursor, RemovedStep, RestoreRemoved, outcome};
-use cairn_proto::limits::MAX_LINKS;
+use cairn_proto::limits::{LEVEL_0_5, MAX_LINKS};
 use cairn_proto::store::{Inode, InodeRights, RemovedName};
-use cairn_proto::{DelegationConflict, ErrorCode, ROOT_INODE, path};
+use cairn_proto::{DelegationConflict, ErrorCode, ROOT_INODE, path, trash};
 
 use super::table::{self, Entry};
-use super::{purge, rights};
-use crate::accounting::usage;
+use super::{gaps, purge, rights};
+use crate::accounting::{dir_usage, limits, portion, usage};
 use crate::data::tail;
 use crate::error::{ApplyError, ApplyResult};
-use crate::key;
 use crate::namespace::create::{self, Creator};
 use crate::namespace::entry::add_entry;
 use crate::namespace::inode::{child, load};
@@ -25,6 +24,7 @@ use crate::sessions::delegation;
 use crate::snapshot::mirror;
 use crate::store::Table;
 use crate::txn::batch::Batch;
+use crate::{key, schedule};
 
 /// Number of names in all paths at which a step ends, as the log waits for their lookups.
 const MAX_LOOKUPS: usize = 4096;
@@ -64,35 +64,40 @@ pub(crate) fn restore(
     let mut done = RemovedStep { next, ..RemovedStep::default() };
     let mut lookups = 0;
     let mut finished = 0;
+    let mut previous = selection.cursor.as_ref().map(|cursor| table::path_in(&cursor.after));
     for entry in &entries {
         let former = entry.path();
         let mut target = restore.to.clone();
         target.extend(path::components(&former)?.into_iter().skip(restore.from.len()));
         lookups += target.len();
 
-        let point = batch.savepoint();
-        let result = restore.put_back(batch, entry, &target).and_then(|()| usage::apply_deltas(batch));
-        if result.is_err() {
-            batch.roll_back(point);
-        }
-        match result {
-            Ok(()) => {
-                done.names += 1;
-                done.bytes = done.bytes.saturating_add(entry.record.bytes);
+        // A program may have removed one name several times. The last version comes first, and the others stay.
+        let is_repeated = previous.replace(former.clone()).as_ref() == Some(&former);
+        let is_superseded =
+            is_repeated && entry.record.directory.is_none() && batch.meta.feature_level >= LEVEL_0_5;
+        if !is_superseded && !restore.is_placeholder(batch, entry, selection.first)? {
+            match restore.attempt(batch, entry, &target) {
+                Ok(()) => {
+                    done.names += 1;
+                    done.bytes = done.bytes.saturating_add(entry.record.bytes);
+                }
+                Err(ApplyError::Refused(error)) => {
+                    done.kept.push(KeptEntry { path: entry.path().into(), error: Some(error.into()) });
+                }
+                // The next step begins with the recall, so the work before it is not done again.
+                Err(ApplyError::Delegated(_)) if finished > 0 => break,
+                Err(error) => return Err(error),
             }
-            Err(ApplyError::Refused(error)) => {
-                done.kept.push(KeptEntry { path: entry.path().into(), error: Some(error.into()) });
-            }
-            // The next step begins with the recall, so the work before it is not done again.
-            Err(ApplyError::Delegated(_)) if finished > 0 => break,
-            Err(error) => return Err(error),
         }
+
+        done.gaps.extend(gaps::of(batch, cred, entry));
         finished += 1;
         if lookups >= MAX_LOOKUPS {
             break;
         }
     }
 
+    done.gaps = trash::summed(done.gaps);
     if finished < entries.len() {
         let after = entries[finished - 1].key.clone().into();
         done.next = Some(RemovedCursor { after, ..RemovedCursor::default() });
@@ -104,6 +109,30 @@ pub(crate) fn restore(
 }
 
 impl Restore<'_> {
+    /// Whether a name is a new, empty directory in the place of one that the same removal had taken with its entries.
+    fn is_placeholder(&self, batch: &Batch, entry: &Entry, first: u64) -> ApplyResult<bool> {
+        if !entry.record.is_young || entry.record.directory.is_none() {
+            return Ok(false);
+        }
+
+        let oldest = table::next_at(batch, &entry.path(), first.saturating_sub(1))?;
+        Ok(oldest.is_some_and(|Entry { record, .. }| {
+            record.entries.is_some()
+                && record.remover == entry.record.remover
+                && rights::could_remove(self.cred, &record, self.from.len())
+        }))
+    }
+
+    /// Restores a name, or changes nothing.
+    fn attempt(&self, batch: &mut Batch, entry: &Entry, target: &[&[u8]]) -> ApplyResult<()> {
+        let point = batch.savepoint();
+        let result = self.put_back(batch, entry, target).and_then(|()| usage::apply_deltas(batch));
+        if result.is_err() {
+            batch.roll_back(point);
+        }
+        result
+    }
+
     fn put_back(&self, batch: &mut Batch, entry: &Entry, target: &[&[u8]]) -> ApplyResult<()> {
         let record = &entry.record;
         let Some((name, above)) = target.split_last() else {
@@ -127,6 +156,11 @@ impl Restore<'_> {
                 self.require_guards(&guards, &former)?;
             }
             (Some(_), _) => return Err(ErrorCode::Exists.because(path::shown(name)).into()),
+        }
+
+        // The directory of the top stays in the trash.
+        if target.len() == self.to.len() {
+            gaps::uncount(batch, entry)?;
         }
         table::remove(batch, entry);
         Ok(())
@@ -239,8 +273,13 @@ impl Restore<'_> {
         };
         let mtime_ns = parent.inode.mtime_ns.min(record.parent_mtime_ns);
         batch.touch(&mut restored.inode);
+        // A count must not include what has come back.
+        parent.inode.removals.clear();
         add_entry(batch, &mut parent, name, &mut restored)?;
         batch.set_inode(restored.id, &restored.inode);
+        if record.directory.is_some() {
+            restore_limits(batch, restored.id, record)?;
+        }
 
         // A restored directory ends with the mtime that it had before its first entry was removed.
         if parent.id >= self.first_inode {
@@ -288,4 +327,17 @@ fn new_directory(batch: &mut Batch, former: &Inode, record: &RemovedName) -> App
     }
     xattr::outdate_arrival_note(batch, id)?;
     Ok(InodeRef { id, inode: former.clone() })
+}
+
+/// Gives a new directory the quota and the schedules of a removed one.
+fn restore_limits(batch: &mut Batch, id: u64, record: &RemovedName) -> ApplyResult<()> {
+    let mut tree = dir_usage::tree(batch, id)?;
+    tree.max_inodes = record.max_inodes;
+    tree.max_bytes = record.max_bytes;
+    if limits::is_limited(&tree) {
+        dir_usage::set_tree(batch, id, &tree);
+        portion::store(batch, id, Vec::new());
+    }
+
+    record.schedules.iter().try_for_each(|former| schedule::resume(batch, id, former))
 }

@@ -6,7 +6,7 @@
 use cairn_proto::fs::Cred;
 use cairn_proto::store::{Inode, InodeRights, RemovedName};
 
-use crate::namespace::permission::{READ, SEARCH, permits, require_remove};
+use crate::namespace::permission::{READ, SEARCH, STICKY, WRITE, permits, require_remove};
 
 /// The bits with which the group and the others list and search a directory.
 const PUBLIC: u32 = 0o055;
@@ -47,6 +47,12 @@ pub(super) fn could_remove(cred: &Cred, record: &RemovedName, known: usize) -> b
             .parent
             .as_ref()
             .is_some_and(|parent| require_remove(cred, &as_inode(parent), &victim).is_ok())
+}
+
+/// Whether a user could have found and removed all entries of a directory, whoever owns them.
+pub(super) fn could_empty(cred: &Cred, directory: &Inode) -> bool {
+    permits(cred, directory, READ | WRITE | SEARCH)
+        && (directory.mode & STICKY == 0 || [0, directory.uid].contains(&cred.uid))
 }
 
 /// Whether a present guard admits only the restoring user, or only those whom a former one has admitted.

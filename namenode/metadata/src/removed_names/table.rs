@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, RemovedCursor, RemovedNames};
-use cairn_proto::limits::LEVEL_0_4;
+use cairn_proto::limits::{LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::path;
 use cairn_proto::store::{Inode, RemovedName, RemovedTotals};
 use prost::Message;
@@ -18,8 +18,6 @@ use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records, require_level};
 
-/// First byte of the keys of the index, which leads from a number to the key of its record.
-const INDEX: u8 = 1;
 /// Length of what follows the path in a key.
 const SUFFIX: usize = 10;
 /// Maximum number of records in a step or a page, as the log waits for it.
@@ -27,8 +25,43 @@ const MAX_RECORDS: usize = if cfg!(test) { 4 } else { 1024 };
 /// Size of the records at which a step or a page ends.
 const MAX_BYTES: usize = 512 << 10;
 
+/// An index, which leads from a number to the key of its record. Its keys begin with this byte.
+#[derive(Clone, Copy)]
+pub(super) enum Index {
+    All = 1,
+    /// Of the records with `is_young`.
+    Young = 2,
+}
+
+impl Index {
+    fn key(self, number: u64) -> [u8; 9] {
+        let mut at = [self as u8; 9];
+        at[1..].copy_from_slice(&key::one(number));
+        at
+    }
+
+    /// Returns the number up to which it has no records.
+    fn expired(self, view: &dyn View) -> Result<u64, StoreError> {
+        let totals = records::meta(view)?.and_then(|meta| meta.removed).unwrap_or_default();
+        Ok(match self {
+            Index::All => totals.expired,
+            Index::Young => totals.young_expired,
+        })
+    }
+
+    /// Returns its oldest record with a number above `after`.
+    fn first_after(self, view: &dyn View, after: u64) -> Result<Option<Entry>, StoreError> {
+        let mut found = None;
+        view.scan(Table::Removed, &self.key(after + 1), &[self as u8 + 1], &mut |_, at| {
+            found = Some(at.to_vec());
+            ControlFlow::Break(())
+        })?;
+        found.map(|key| load(view, key)).transpose()
+    }
+}
+
 /// A record with its key.
-pub(super) struct Entry {
+pub(crate) struct Entry {
     pub key: Vec<u8>,
     pub record: RemovedName,
 }
@@ -39,13 +72,18 @@ impl Entry {
     }
 
     pub fn path(&self) -> Vec<u8> {
-        let encoded = &self.key[..self.key.len().saturating_sub(SUFFIX)];
-        encoded.iter().map(|&byte| if byte == 0 { b'/' } else { byte }).collect()
+        path_in(&self.key)
     }
 
     pub fn stored_bytes(&self) -> u64 {
         (self.key.len() + self.record.encoded_len()) as u64
     }
+}
+
+/// Returns the path in the key of a record.
+pub(super) fn path_in(at: &[u8]) -> Vec<u8> {
+    let encoded = &at[..at.len().saturating_sub(SUFFIX)];
+    encoded.iter().map(|&byte| if byte == 0 { b'/' } else { byte }).collect()
 }
 
 fn number_in(at: &[u8]) -> u64 {
@@ -66,34 +104,104 @@ fn path_key(path: &[u8], suffix: &[u8]) -> Vec<u8> {
     path.iter().map(|&byte| if byte == b'/' { 0 } else { byte }).chain(suffix.iter().copied()).collect()
 }
 
-fn index_key(number: u64) -> [u8; 9] {
-    let mut at = [INDEX; 9];
-    at[1..].copy_from_slice(&key::one(number));
+fn key_of(path: &[u8], number: u64) -> Vec<u8> {
+    let mut at = path_key(path, &[0, 0]);
+    at.extend_from_slice(&key::descending(number));
     at
 }
 
-/// Adds a record with the next number.
-pub(super) fn insert(batch: &mut Batch, path: &[u8], record: &RemovedName) {
-    let totals = batch.meta.removed.get_or_insert_default();
-    let number = totals.last + 1;
-    let mut at = path_key(path, &[0, 0]);
-    at.extend_from_slice(&key::descending(number));
-    let value = record.encode_to_vec();
+/// Returns the path of the directory that a path is in.
+pub(super) fn parent_of(path: &[u8]) -> &[u8] {
+    &path[..path.iter().rposition(|&byte| byte == b'/').unwrap_or(0)]
+}
 
+/// Adds a record to the totals, or with a `sign` of -1 takes it out.
+pub(super) fn count(totals: &mut RemovedTotals, entry: &Entry, sign: i64) {
+    let bytes = entry.stored_bytes() as i64 * sign;
+    totals.names = totals.names.saturating_add_signed(sign);
+    totals.record_bytes = totals.record_bytes.saturating_add_signed(bytes);
+
+    if entry.record.is_young {
+        totals.young_names = totals.young_names.saturating_add_signed(sign);
+        totals.young_record_bytes = totals.young_record_bytes.saturating_add_signed(bytes);
+    }
+}
+
+/// Adds a record with the next number.
+pub(super) fn insert(batch: &mut Batch, path: &[u8], record: RemovedName) {
+    let mut number = batch.meta.removed.unwrap_or_default().last + 1;
+    if batch.meta.feature_level >= LEVEL_0_5 {
+        // Items have the numbers of inodes. With one sequence for both, a number selects one thing in the trash.
+        number = number.max(batch.meta.next_inode);
+        batch.meta.next_inode = number + 1;
+    }
+
+    let entry = Entry { key: key_of(path, number), record };
+    let totals = batch.meta.removed.get_or_insert_default();
     totals.last = number;
-    totals.names += 1;
-    totals.record_bytes += (at.len() + value.len()) as u64;
-    batch.set(Table::Removed, &at, value);
-    batch.set(Table::Removed, &index_key(number), at);
+    count(totals, &entry, 1);
+
+    batch.set_record(Table::Removed, &entry.key, &entry.record);
+    if entry.record.is_young {
+        batch.set(Table::Removed, &Index::Young.key(number), entry.key.clone());
+    }
+    batch.set(Table::Removed, &Index::All.key(number), entry.key);
+}
+
+/// Changes a record. It cannot become young.
+pub(super) fn replace(batch: &mut Batch, entry: &Entry, record: &RemovedName) {
+    let totals = batch.meta.removed.get_or_insert_default();
+    count(totals, entry, -1);
+    count(totals, &Entry { key: entry.key.clone(), record: record.clone() }, 1);
+
+    batch.set_record(Table::Removed, &entry.key, record);
+    if entry.record.is_young && !record.is_young {
+        batch.remove(Table::Removed, &Index::Young.key(entry.number()));
+    }
 }
 
 /// Removes a record. The caller updates its inode.
 pub(super) fn remove(batch: &mut Batch, entry: &Entry) {
-    let totals = batch.meta.removed.get_or_insert_default();
-    totals.names -= 1;
-    totals.record_bytes -= entry.stored_bytes();
+    count(batch.meta.removed.get_or_insert_default(), entry, -1);
+
     batch.remove(Table::Removed, &entry.key);
-    batch.remove(Table::Removed, &index_key(entry.number()));
+    batch.remove(Table::Removed, &Index::All.key(entry.number()));
+    if entry.record.is_young {
+        batch.remove(Table::Removed, &Index::Young.key(entry.number()));
+    }
+}
+
+/// Returns a record that an index names.
+fn load(view: &dyn View, key: Vec<u8>) -> Result<Entry, StoreError> {
+    let missing = || StoreError::Damaged(format!("table removed lacks name {}", number_in(&key)));
+    let value = view.get(Table::Removed, &key)?.ok_or_else(missing)?;
+    Ok(Entry { record: records::decode(Table::Removed, &value)?, key })
+}
+
+/// Returns the record with a number.
+pub(crate) fn by_number(view: &dyn View, number: u64) -> Result<Option<Entry>, StoreError> {
+    view.get(Table::Removed, &Index::All.key(number))?.map(|key| load(view, key)).transpose()
+}
+
+/// Returns the first record of a path with a number above `after`.
+pub(super) fn next_at(view: &dyn View, path: &[u8], after: u64) -> Result<Option<Entry>, StoreError> {
+    // A scan finds only the newest version in a range, and a script may remove one path thousands of times.
+    let newest_up_to = |most: u64| -> Result<Option<Entry>, StoreError> {
+        Ok(read(view, &key_of(path, most), &key_of(path, after), 1)?.0.pop())
+    };
+    let Some(mut found) = newest_up_to(u64::MAX)? else { return Ok(None) };
+
+    // No version lies between `after` and `low`. The first probe settles the usual case of a single one.
+    let mut low = after;
+    let mut probe = found.number() - 1;
+    while low + 1 < found.number() {
+        match newest_up_to(probe)? {
+            Some(older) => found = older,
+            None => low = probe,
+        }
+        probe = low.midpoint(found.number());
+    }
+    Ok(Some(found))
 }
 
 /// Returns the inode of a record that is not a directory's.
@@ -147,21 +255,24 @@ pub(super) fn select(
     cred: &Cred,
     selection: &RemovedNames,
 ) -> ApplyResult<(Vec<Entry>, Option<RemovedCursor>)> {
-    require_level(&records::meta(view)?.unwrap_or_default(), LEVEL_0_4)?;
+    let meta = records::meta(view)?.unwrap_or_default();
+    require_level(&meta, LEVEL_0_4)?;
     let names = path::components(&selection.path)?;
     let path = path_of(&names);
 
     // A cursor comes from the client, and must not lead out of the tree.
     let cursor = selection.cursor.clone().unwrap_or_default();
-    let reached = view.get(Table::Removed, &index_key(cursor.number))?;
+    let reached = view.get(Table::Removed, &Index::All.key(cursor.number))?;
     let reached = reached.unwrap_or_else(|| cursor.after.iter().copied().chain([0]).collect());
     let start = reached.max(path_key(&path, &[0]));
     let (mut entries, next) = read(view, &start, &path_key(&path, &[1]), MAX_RECORDS)?;
 
     let last = if selection.last == 0 { u64::MAX } else { selection.last };
+    let remover = selection.remover.filter(|_| meta.feature_level >= LEVEL_0_5);
     entries.retain(|entry| {
         (selection.first..=last).contains(&entry.number())
             && selection.owner.is_none_or(|owner| owner == entry.record.uid)
+            && remover.is_none_or(|remover| remover == entry.record.remover())
             && rights::could_remove(cred, &entry.record, names.len())
     });
     let after = entries.last().map_or(cursor.after, |entry| entry.key.clone().into());
@@ -171,14 +282,15 @@ pub(super) fn select(
 /// Returns the oldest records for as long as they are wanted, up to those of one step.
 pub(super) fn oldest(
     view: &dyn View,
+    index: Index,
     mut is_wanted: impl FnMut(&Entry) -> bool,
 ) -> Result<Vec<Entry>, StoreError> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut bytes = 0;
-    let mut after = records::meta(view)?.and_then(|meta| meta.removed).map_or(0, |totals| totals.expired);
+    let mut after = index.expired(view)?;
     while entries.len() < MAX_RECORDS
         && bytes < MAX_BYTES as u64
-        && let Some(entry) = first_after(view, after)?
+        && let Some(entry) = index.first_after(view, after)?
         && is_wanted(&entry)
     {
         after = entry.number();
@@ -189,17 +301,13 @@ pub(super) fn oldest(
 }
 
 /// Returns the oldest record with a number above `after`.
-pub(super) fn first_after(view: &dyn View, after: u64) -> Result<Option<Entry>, StoreError> {
-    let mut found = None;
-    view.scan(Table::Removed, &index_key(after + 1), &[], &mut |_, at| {
-        found = Some(at.to_vec());
-        ControlFlow::Break(())
-    })?;
-    let Some(key) = found else { return Ok(None) };
-    let value = view.get(Table::Removed, &key)?;
-    let value =
-        value.ok_or_else(|| StoreError::Damaged(format!("table removed lacks name {}", number_in(&key))))?;
-    Ok(Some(Entry { key, record: records::decode(Table::Removed, &value)? }))
+pub(crate) fn first_after(view: &dyn View, after: u64) -> Result<Option<Entry>, StoreError> {
+    Index::All.first_after(view, after)
+}
+
+/// As [`first_after`], among the young records.
+pub(crate) fn young_after(view: &dyn View, after: u64) -> Result<Option<Entry>, StoreError> {
+    Index::Young.first_after(view, after)
 }
 
 /// Compares the records with their index, their inodes and the totals.
@@ -209,14 +317,18 @@ pub(crate) fn check(
     problems: &mut Vec<String>,
 ) -> Result<(), StoreError> {
     let recorded = records::meta(view)?.and_then(|meta| meta.removed).unwrap_or_default();
-    let mut counted =
-        RemovedTotals { last: recorded.last, expired: recorded.expired, ..RemovedTotals::default() };
+    let RemovedTotals { last, expired, young_expired, .. } = recorded;
+    let mut counted = RemovedTotals { last, expired, young_expired, ..RemovedTotals::default() };
     let mut names: BTreeMap<u64, u32> = BTreeMap::new();
     let mut after = recorded.expired;
     while let Some(entry) = first_after(view, after)?.filter(|entry| entry.number() > after) {
         after = entry.number();
-        counted.names += 1;
-        counted.record_bytes += entry.stored_bytes();
+        count(&mut counted, &entry, 1);
+        let is_indexed =
+            after > young_expired && view.get(Table::Removed, &Index::Young.key(after))?.is_some();
+        if is_indexed != entry.record.is_young {
+            problems.push(format!("removed name {after} does not match the index of young names"));
+        }
         if entry.record.inode != 0 {
             *names.entry(entry.record.inode).or_default() += 1;
         }
@@ -238,7 +350,7 @@ pub(crate) fn check(
         rows += 1;
         ControlFlow::Continue(())
     })?;
-    if counted != recorded || rows != 2 * counted.names {
+    if counted != recorded || rows != 2 * counted.names + counted.young_names {
         problems
             .push(format!("table removed has {rows} rows and {counted:?} but the record says {recorded:?}"));
     }

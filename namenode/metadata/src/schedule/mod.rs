@@ -65,6 +65,25 @@ fn save(batch: &mut Batch, schedule: &Schedule) {
     batch.set_record(Table::Meta, &key_of(schedule.directory, schedule.every_ms), schedule);
 }
 
+/// Ends the schedules of a directory that is being removed, and returns them.
+pub(crate) fn take(batch: &mut Batch, directory: u64) -> Result<Vec<Schedule>, StoreError> {
+    let schedules = of(batch, directory)?;
+    for schedule in &schedules {
+        batch.remove(Table::Meta, &key_of(directory, schedule.every_ms));
+    }
+    Ok(schedules)
+}
+
+/// Begins a schedule of a removed directory anew, for the one that is restored in its place.
+pub(crate) fn resume(batch: &mut Batch, directory: u64, former: &Schedule) -> ApplyResult<()> {
+    let &Schedule { every_ms, keep, .. } = former;
+    let at = Some(NodeRef { inode: directory, ..NodeRef::default() });
+    check(batch, &SetSchedule { at, every_ms, keep, ..SetSchedule::default() })?;
+
+    save(batch, &Schedule { directory, every_ms, keep, set_ns: batch.date, ..Schedule::default() });
+    Ok(())
+}
+
 /// Begins, changes or ends a schedule.
 pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetSchedule) -> ApplyResult<outcome::Result> {
     require_level(&batch.meta, LEVEL_0_2)?;

@@ -43,7 +43,7 @@ fn symlink(path: &str, target: &str) -> Op {
 }
 
 fn unlink(path: &str) -> Op {
-    Op::Unlink(fs::Unlink { at: at(path), skip_trash: false })
+    Op::Unlink(fs::Unlink { at: at(path), skip_trash: false, remover: 0 })
 }
 
 fn snapshot(path: &str, name: &'static str) -> Op {
@@ -228,7 +228,7 @@ fn a_removed_file_stays_where_its_last_name_was() {
     let [own, other, moved] = ["/teams/a/d/f", "/teams/ab/f", "/teams/a/f"].map(|path| teams.id(path));
     for directory in ["/teams/a/d", "/teams/ab"] {
         teams.admin(unlink(&format!("{directory}/f")));
-        teams.admin(Op::Rmdir(fs::Rmdir { at: at(directory) }));
+        teams.admin(Op::Rmdir(fs::Rmdir { at: at(directory), remover: 0 }));
     }
     teams.admin(rename("/teams/a/f", "/f"));
     teams.admin(unlink("/f"));

@@ -271,14 +271,17 @@ fn take(cluster: &mut TestCluster, model: &mut Model, tail: &mut (u64, u64), ste
             if expected {
                 model.remove(path);
             }
-            (cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false })).is_ok(), expected)
+            (
+                cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).is_ok(),
+                expected,
+            )
         }
         Step::Rmdir(path) => {
             let expected = model.paths.contains_key(path) && model.is_empty_directory(path);
             if expected {
                 model.remove(path);
             }
-            (cluster.run(Op::Rmdir(Rmdir { at: at(path) })).is_ok(), expected)
+            (cluster.run(Op::Rmdir(Rmdir { at: at(path), remover: 0 })).is_ok(), expected)
         }
         Step::Link(from, to) => {
             let file = model.paths.get(from).copied().flatten();

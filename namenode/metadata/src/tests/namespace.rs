@@ -88,15 +88,15 @@ fn hard_links_share_an_inode_until_the_last_name_goes() {
         2,
         "renaming one name over another of the same file does nothing"
     );
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false })).unwrap();
+    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
     assert_eq!(cluster.stat("g").unwrap().inode, file.inode);
     cluster.mkdir("d").unwrap();
     assert_eq!(code(cluster.run(Op::Link(Link { from: at("d"), at: at("e") }))), ErrorCode::NotPermitted);
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: at("d"), skip_trash: false }))),
+        code(cluster.run(Op::Unlink(Unlink { at: at("d"), skip_trash: false, remover: 0 }))),
         ErrorCode::IsDirectory
     );
-    assert_eq!(code(cluster.run(Op::Rmdir(Rmdir { at: at("g") }))), ErrorCode::NotDirectory);
+    assert_eq!(code(cluster.run(Op::Rmdir(Rmdir { at: at("g"), remover: 0 }))), ErrorCode::NotDirectory);
     cluster.assert_sound();
 }
 
@@ -163,7 +163,7 @@ fn permissions_hold_for_everybody_but_root() {
     assert_eq!(code(cluster.stat("private/f")), ErrorCode::PermissionDenied);
     cluster.create("public/mine").unwrap();
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: at("public/roots"), skip_trash: false }))),
+        code(cluster.run(Op::Unlink(Unlink { at: at("public/roots"), skip_trash: false, remover: 0 }))),
         ErrorCode::NotPermitted
     );
     assert_eq!(code(cluster.run(mode("public/roots", 0o777))), ErrorCode::NotPermitted);
@@ -171,7 +171,7 @@ fn permissions_hold_for_everybody_but_root() {
     assert_eq!(code(cluster.run(Op::SetAttr(away))), ErrorCode::NotPermitted);
     cluster.cred = user(1001);
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: at("public/mine"), skip_trash: false }))),
+        code(cluster.run(Op::Unlink(Unlink { at: at("public/mine"), skip_trash: false, remover: 0 }))),
         ErrorCode::NotPermitted
     );
     cluster.assert_sound();
@@ -222,7 +222,7 @@ fn extended_attributes_are_kept_and_go_with_the_file() {
     cluster.run(set("user.a", XattrMode::Create)).unwrap();
     assert_eq!(code(cluster.run(set("user.a", XattrMode::Create))), ErrorCode::Exists);
     assert_eq!(code(cluster.run(set("nonsense", XattrMode::Set))), ErrorCode::NotSupported);
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false })).unwrap();
+    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
     cluster.assert_sound();
 }
 

@@ -45,7 +45,7 @@ impl TestCluster {
     }
 
     fn unlink(&mut self, path: &str) {
-        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false })).unwrap();
+        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).unwrap();
     }
 }
 
@@ -282,7 +282,7 @@ fn quotas_are_roots_to_set_and_go_with_their_directory() {
         other => panic!("{other:?}"),
     };
     assert_eq!((space(&cluster, inode), space(&cluster, ROOT_INODE), space(&cluster, 0)), (1, 0, 0));
-    cluster.run(Op::Rmdir(Rmdir { at: at("q") })).unwrap();
+    cluster.run(Op::Rmdir(Rmdir { at: at("q"), remover: 0 })).unwrap();
     assert_eq!(space(&cluster, inode), 0);
     cluster.assert_sound();
 }

@@ -2,9 +2,10 @@
 
 mod expiry;
 mod rights;
+mod trees;
 
 use cairn_proto::fs::{self, RemovedNames, RestoreRemoved};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::store::RemovedTotals;
 use cairn_proto::{ErrorCode, trash};
 
@@ -15,13 +16,17 @@ const KEEP: i64 = 100 * MINUTE;
 
 /// Returns a cluster that keeps removed names of any age.
 fn keeping() -> TestCluster {
+    keeping_at(FEATURE_LEVEL)
+}
+
+fn keeping_at(level: u32) -> TestCluster {
     let mut cluster = TestCluster::new();
+    cluster.upgrade(level);
     turn_on(&mut cluster);
     cluster
 }
 
 fn turn_on(cluster: &mut TestCluster) {
-    cluster.upgrade(LEVEL_0_4);
     cluster.run(Op::SetTrash(fs::SetTrash { keep_ns: KEEP })).unwrap();
     cluster.run(setting(trash::UNLINKS_SETTING, Some(1))).unwrap();
     cluster.run(setting(trash::MIN_AGE_SETTING, Some(0))).unwrap();
@@ -55,17 +60,22 @@ fn make(cluster: &mut TestCluster, paths: &[&str]) {
     }
 }
 
-fn removal(path: &str) -> Op {
+fn removal(remover: u64, path: &str) -> Op {
     match path.ends_with('/') {
-        true => Op::Rmdir(fs::Rmdir { at: at(path) }),
-        false => Op::Unlink(fs::Unlink { at: at(path), skip_trash: false }),
+        true => Op::Rmdir(fs::Rmdir { at: at(path), remover }),
+        false => Op::Unlink(fs::Unlink { at: at(path), skip_trash: false, remover }),
     }
 }
 
-/// Removes such paths from the last to the first, and has the leader close the files.
+/// Removes such paths from the last to the first, as a process that is not known.
 fn remove(cluster: &mut TestCluster, paths: &[&str]) {
+    remove_as(cluster, 0, paths);
+}
+
+/// Has a process remove such paths from the last to the first, and the leader close the files.
+fn remove_as(cluster: &mut TestCluster, remover: u64, paths: &[&str]) {
     for path in paths.iter().rev() {
-        cluster.run(removal(path)).unwrap();
+        cluster.run(removal(remover, path)).unwrap();
     }
     let inodes = cluster.view(|view| crate::unlinked(view, 0, 100).unwrap());
     cluster.leader(Op::Close(fs::CloseInodes { inodes })).unwrap();
@@ -207,7 +217,7 @@ fn an_earlier_removal_in_the_tree_stays_removed() {
     remove(cluster, &["d/old"]);
     cluster.time_ns += 2 * MINUTE;
     remove(cluster, &["d/", "d/new"]);
-    let fs::Removal { first, last, .. } = trash::latest(pages(cluster, "d")).unwrap();
+    let fs::Removal { first, last, .. } = trash::latest(b"/d", pages(cluster, "/d")).unwrap();
     assert_eq!(steps(cluster, RemovedNames { first, last, ..below("d") }, in_place), (2, vec![]));
     assert_eq!(listed(cluster), ["/d/old 1"]);
 }
@@ -224,8 +234,8 @@ fn later_removals_do_not_count_for_an_earlier_directory_at_their_path() {
 }
 
 #[test]
-fn age_counts_from_creation_and_an_old_file_keeps_its_young_directory() {
-    let cluster = &mut keeping();
+fn version_0_4_keeps_no_young_file_and_an_old_file_keeps_its_young_directory() {
+    let cluster = &mut keeping_at(LEVEL_0_4);
     cluster.run(setting(trash::MIN_AGE_SETTING, None)).unwrap();
     make(cluster, &["old"]);
     cluster.create("empty").unwrap();
@@ -236,7 +246,7 @@ fn age_counts_from_creation_and_an_old_file_keeps_its_young_directory() {
         .unwrap();
     cluster.rename("old", "d/old", fs::RenameMode::Replace).unwrap();
     remove(cluster, &["d/", "d/young", "d/old", "e/", "empty"]);
-    assert_eq!(listed(cluster), ["/d 2"]);
+    assert_eq!(listed(cluster), ["/empty 1", "/d 2"]);
     assert_eq!(live_bytes(cluster), 10);
 }
 
@@ -262,6 +272,7 @@ fn a_file_that_was_just_saved_by_a_rename_is_as_old_as_its_name() {
         cluster.rename("temporary", name, fs::RenameMode::Replace).unwrap();
     }
     remove(cluster, &["document", "young"]);
+    expiry::pass(cluster, trash::YOUNG_KEEP_NS);
     assert_eq!(listed(cluster), ["/document 1"]);
     assert_eq!(restore(cluster, "document"), (1, Vec::new()));
     assert_eq!(cluster.stat("document").unwrap().size, 25);
@@ -292,7 +303,7 @@ fn exempt_removals_are_for_good() {
     make(cluster, &["scratch/", "skipped", "stepped", "replaced", "new"]);
     make(cluster, &paths);
     cluster.run(set_xattr("scratch", trash::OPT_OUT_XATTR, Vec::new())).unwrap();
-    cluster.run(Op::Unlink(fs::Unlink { at: at("skipped"), skip_trash: true })).unwrap();
+    cluster.run(Op::Unlink(fs::Unlink { at: at("skipped"), skip_trash: true, remover: 0 })).unwrap();
     cluster.run(Op::RemoveTree(fs::RemoveTree { at: at("stepped"), ..Default::default() })).unwrap();
     cluster.rename("new", "replaced", fs::RenameMode::Replace).unwrap();
     remove(cluster, &paths);
@@ -372,10 +383,11 @@ fn snapshots_see_neither_a_restore_nor_a_purge() {
 #[test]
 fn a_delegated_removal_is_kept_and_its_restore_waits_for_the_directory() {
     let mut dir = delegation::DelegatedDir::new();
+    dir.cluster.upgrade(FEATURE_LEVEL);
     turn_on(&mut dir.cluster);
     dir.create("f");
     let inode = dir.cluster.stat("d").unwrap().inode;
-    let unlink = fs::Unlink { at: Some(NodeRef { inode, path: "f".into() }), skip_trash: false };
+    let unlink = fs::Unlink { at: Some(NodeRef { inode, path: "f".into() }), skip_trash: false, remover: 0 };
     let unlink = dir.delegated_op(Op::Unlink(unlink));
     dir.send_up_to(0, vec![unlink]);
     assert_eq!(dir.cluster.run(in_place(below("d"))).unwrap_err().code, ErrorCode::Delegated);

@@ -101,7 +101,7 @@ fn a_schedule_is_checked_and_ends_with_its_directory() {
     assert_eq!(set(&mut cluster, None, HOUR_MS, 1), Err(ErrorCode::NotPermitted));
     assert!(schedules(&cluster).is_empty());
     cluster.cred = root();
-    cluster.run(Op::Rmdir(Rmdir { at: at("d") })).unwrap();
+    cluster.run(Op::Rmdir(Rmdir { at: at("d"), remover: 0 })).unwrap();
     run_at(&mut cluster, directory, 1).unwrap();
     assert!(cluster.view(|view| crate::schedule::all(view).unwrap()).is_empty());
 }

@@ -316,8 +316,10 @@ impl State {
         match step {
             Step::Create(path) => _ = cluster.create(path),
             Step::Mkdir(path) => _ = cluster.mkdir(path),
-            Step::Unlink(path) => _ = cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false })),
-            Step::Rmdir(path) => _ = cluster.run(Op::Rmdir(Rmdir { at: at(path) })),
+            Step::Unlink(path) => {
+                _ = cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 }))
+            }
+            Step::Rmdir(path) => _ = cluster.run(Op::Rmdir(Rmdir { at: at(path), remover: 0 })),
             Step::Link(from, to) => _ = cluster.run(Op::Link(Link { from: at(from), at: at(to) })),
             Step::Rename(from, to, swap) => {
                 let mode = if *swap { RenameMode::Exchange } else { RenameMode::Replace };

@@ -11,7 +11,7 @@ use cairn_proto::fs::{
 };
 
 use super::*;
-use crate::trash_expiry::due;
+use crate::trash::expiry::due;
 
 const KEEP: i64 = 1_000_000;
 
@@ -25,14 +25,14 @@ impl TestCluster {
         cluster
     }
 
-    fn discard(&mut self, path: &str) -> Result<TrashItem, Error> {
+    pub(super) fn discard(&mut self, path: &str) -> Result<TrashItem, Error> {
         match self.run(Op::MoveToTrash(MoveToTrash { at: at(path), no_directory: false }))? {
             outcome::Result::Trash(item) => Ok(item),
             other => panic!("{other:?}"),
         }
     }
 
-    fn restore(&mut self, item: u64, to: Option<&str>, parents: bool) -> Result<String, Error> {
+    pub(super) fn restore(&mut self, item: u64, to: Option<&str>, parents: bool) -> Result<String, Error> {
         match self.run(Op::RestoreFromTrash(RestoreFromTrash { item, to: to.and_then(at), parents }))? {
             outcome::Result::Trash(item) => Ok(String::from_utf8(item.path.to_vec()).unwrap()),
             other => panic!("{other:?}"),

@@ -18,9 +18,9 @@ function follow(page, { lister, loaded, ...options }) {
     try {
       for (let pages = 0; pages < MAX_PAGES && !answer.end; pages += 1) {
         answer = await query(`${page}?after=${answer.next}`);
-        items.push(...answer.items);
+        items.push(...answer.items, ...(answer.removals ?? []));
       }
-      table.update(items.sort((one, other) => other.time_ms - one.time_ms), answer.end ? undefined : `This list is incomplete; ${lister} has all.`);
+      table.update(items.sort((one, other) => other.time_ms - one.time_ms), answer.end && !answer.partial ? undefined : `This list is incomplete; ${lister} has all.`);
       loaded?.(answer);
     } catch (error) {
       table.update([], error.message);
@@ -39,10 +39,9 @@ follow("snapshots", {
 
 follow("trash", {
   lister: "cairn trash ls", empty: "The trash has no items.",
-  loaded: (answer) => set("trash-total", (answer.keep_ms > 0 ? `items are kept for ${span(answer.keep_ms / 1000)}` : "the trash is off")
-    + (answer.removed_names > 0 ? "; cairn trash ls also lists what mounts and S3 have removed" : "")),
+  loaded: (answer) => set("trash-total", answer.keep_ms > 0 ? `items are kept for ${span(answer.keep_ms / 1000)}` : "the trash is off"),
   columns: [
-    { title: "Path", key: (one) => one.name, cell: (one) => [make("span", "name", one.kind === "directory" ? `${one.name}/` : one.name), make("span", "sub", `removed by ${one.user}`)] },
+    { title: "Path", key: (one) => one.name, cell: (one) => [make("span", "name", one.kind === "directory" ? `${one.name}/` : one.name), make("span", "sub", one.incomplete ? `${one.user}; incomplete` : one.user)] },
     size("Size"), time("Removed"),
     { title: "To restore", className: "text", cell: (one) => command(`cairn trash restore ${one.number}`) },
   ],

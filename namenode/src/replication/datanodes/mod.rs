@@ -14,3 +14,4 @@ pub mod proposal;
 pub mod registry;
 pub mod replica_classes;
 pub mod replicas;
+pub mod trash_space;

@@ -134,7 +134,7 @@ impl Proposal {
                 mutation::Op::FormStripe(FormStripe { coding: *coding, parts: parts.clone() })
             }
             Change::DissolveStripe => mutation::Op::DissolveStripe(DissolveStripe { chunk }),
-            Change::ReviewPolicy => mutation::Op::ReviewPolicy(ReviewPolicy { chunk }),
+            Change::ReviewPolicy => mutation::Op::ReviewPolicy(ReviewPolicy { chunk, outdated: Vec::new() }),
             Change::RecordClasses { replicas, datanode } => mutation::Op::RecordClasses(RecordClasses {
                 replicas: replicas.clone(),
                 datanode: datanode.clone(),

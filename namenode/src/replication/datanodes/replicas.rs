@@ -11,6 +11,7 @@ use cairn_planner::garbage::UncommittedChunks;
 use cairn_planner::lost_part::{occupied, occupied_for_replicated};
 use cairn_planner::repair::InFlightCopies;
 use cairn_planner::scheduler::Scheduler;
+use cairn_planner::trash::Claim;
 use cairn_proto::control::{
     CopyReplica, DeleteReplica, ProbeDatanode, ReadCommitRecords, RelocateReplica, ScrubReplicas,
     SealReplica, SendInventory, order::Kind,
@@ -23,6 +24,7 @@ use super::orders::{OrderKind, Orders, PendingOrder, message};
 use super::proposal::{Proposal, Proposals};
 use super::registry::{DatanodeEntry, DatanodeRegistry};
 use super::replica_classes::LearnedClasses;
+use super::trash_space::TrashSpace;
 use crate::replication::scans::reading::Records;
 use crate::replication::settings::{Settings, millis};
 
@@ -61,6 +63,7 @@ pub struct Replicas {
     pub kept_replicas: KeptReplicas,
     pub learned_classes: LearnedClasses,
     pub uncommitted: UncommittedChunks,
+    pub trash: TrashSpace,
     pub proposals: Proposals,
     pub orders: Orders,
     pub in_flight: InFlightCopies,
@@ -83,6 +86,7 @@ impl Replicas {
             kept_replicas: KeptReplicas::default(),
             learned_classes: LearnedClasses::default(),
             uncommitted: UncommittedChunks::default(),
+            trash: TrashSpace::default(),
             proposals: Proposals::default(),
             orders: Orders::new(term),
             in_flight: InFlightCopies::default(),
@@ -107,6 +111,12 @@ impl Replicas {
         view.wanted = view.wanted.min(self.replica_limit);
         view.live |= self.uncommitted.contains(id, record);
         view.topology = Some(self.registry.topology.clone());
+
+        let parts = record.stripe.iter().flat_map(|stripe| read.parts(stripe));
+        let claims = parts.chain([(id, record)]).filter_map(|(id, part)| self.claim_on(id, part));
+        view.claim = claims.max().unwrap_or_default();
+        view.is_removed = self.claim_on(id, record) == Some(Claim::Trash);
+
         let Some(Stripe { index, chunks, .. }) = &record.stripe else { return view };
         let (mut all, mut earlier) = (Vec::new(), 0);
         for (at, &other) in chunks.iter().enumerate().filter(|(_, other)| **other != id) {
@@ -137,6 +147,14 @@ impl Replicas {
             view.others.clear();
         }
         view
+    }
+
+    /// Returns the strongest user of a chunk, if it has one.
+    fn claim_on(&self, id: u64, record: &Chunk) -> Option<Claim> {
+        match self.uncommitted.contains(id, record) {
+            true => Some(Claim::Files),
+            false => self.trash.survey.claim_on(id, record.live_bytes, record.kept_bytes),
+        }
     }
 
     /// Whether a chunk's stripe lets it give up its replica on `node`: all other parts are known to exist, or the chunk keeps

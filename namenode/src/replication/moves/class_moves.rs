@@ -12,6 +12,7 @@ use cairn_planner::class_moves::{Step, next_step, plan_copy, takes};
 use cairn_planner::repair::Copy;
 use cairn_planner::repair_queue::RepairQueue;
 use cairn_planner::scheduler::{Role, Task, TaskId, Work};
+use cairn_planner::trash::Claim;
 use cairn_proto::fs::Liveness;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
@@ -75,14 +76,22 @@ impl ClassMoves {
         &self.last.blocked
     }
 
+    /// Returns the class on which a chunk that was just read finds no room.
+    pub fn full_class_of(&self, id: u64) -> Option<StorageClass> {
+        self.obstacles.get(&id).filter(|(_, obstacle)| *obstacle == Obstacle::Space).map(|(class, _)| *class)
+    }
+
     /// Follows a record that was just read. `chunk` is `None` if it is not to move now.
     pub fn update(&mut self, id: u64, chunk: Option<&ChunkView>, nodes: &Nodes, now_ms: u64) {
         let since_ms = self.queue.remove(&id).map_or(now_ms, |queued| queued.since_ms);
         let Some(chunk) = chunk else { return };
         match next_step(chunk, nodes) {
-            Some(Step::Blocked(class, obstacle)) => {
+            Some(Step::Blocked(class, obstacle)) if chunk.claim == Claim::Files => {
                 self.obstacles.insert(id, (class, obstacle));
             }
+            Some(Step::Blocked(..)) => {}
+            // Its classes are still learned, so that it can give way on them.
+            Some(Step::Relocate(..) | Step::Copy(_)) if chunk.claim == Claim::Trash => {}
             Some(step) if self.queue.len() < MAX_QUEUED => {
                 self.queue.insert(id, Queued { chunk: chunk.clone(), step, since_ms });
             }

@@ -19,6 +19,7 @@ use cairn_proto::store::{Chunk, Meta};
 
 use self::aging::Reviews;
 use self::balancer::Balancer;
+pub use self::class_moves::Blocked;
 use self::class_moves::ClassMoves;
 use crate::replication::datanodes::orders::OrderKind;
 use crate::replication::datanodes::replicas::Replicas;

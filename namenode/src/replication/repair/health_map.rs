@@ -64,6 +64,7 @@ impl ChunkHealthMap {
         match (chunk.state(), problem.map(|problem| &problem.actions)) {
             (ChunkState::Open, _) => counts.open += 1,
             _ if records::is_dead(chunk) => {}
+            (_, Some(actions)) if actions.is_quiet => {}
             (_, Some(actions)) if actions.missing => counts.missing += 1,
             (_, Some(actions)) if actions.is_exposed => counts.few += 1,
             (_, Some(actions)) if actions.is_moving => counts.whole += 1,

@@ -2,8 +2,10 @@
 //! leadership, and the next leader rebuilds it from the records and from the datanodes' reports.
 
 use cairn_metadata::restore;
+use cairn_planner::chunk_health::Obstacle;
 use cairn_planner::repair_queue::Problem;
 use cairn_proto::fs::RestoreInfo;
+use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::{ChunkIndex, Datanode, Meta};
 
 use crate::replication::datanodes::inventory::UnknownReplicas;
@@ -137,7 +139,21 @@ impl LeaderState {
             return None;
         };
 
+        // The trash gives way to the moves and the repairs of other data.
+        let shortage = &mut space.reclaim.shortage;
+        if let Some(class) = moves.class_moves.full_class_of(id) {
+            shortage.note_copy(&replicas.registry.nodes, &view, class, now.ms);
+        }
         let unqueued = repair.update_sealed(replicas, id, record, view, now);
+        if let Some(Problem { chunk, actions }) = unqueued.as_ref().or(repair.queue.get(id))
+            && actions.obstacle == Some(Obstacle::Space)
+            && !actions.is_quiet
+            && !actions.waits
+            && chunk.held.is_none()
+        {
+            shortage.note_copy(&replicas.registry.nodes, chunk, StorageClass::NONE, now.ms);
+        }
+
         space.purge_if_due(replicas, meta, id, record, now);
         unqueued
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_planner::Nodes;
 use cairn_planner::class_supply::{self, Supplier};
 use cairn_planner::space;
+use cairn_planner::trash::shortage;
 use cairn_proto::fs::{AdminState, BlockedClass, ClassSpace, FsStats, Liveness};
 use cairn_proto::policy::Policy;
 use cairn_proto::storage_class::StorageClass;
@@ -13,7 +14,9 @@ use cairn_proto::{Error, ErrorCode};
 use super::ReplicationManager;
 use super::shared::not_leading;
 use crate::replication::datanodes::registry::{DatanodeEntry, DatanodeRegistry};
+use crate::replication::moves::Blocked;
 use crate::replication::round::leader_state::LeaderState;
+use crate::replication::settings::chunk_size;
 
 impl ReplicationManager {
     /// Fails if the datanodes can never meet the classes of a policy.
@@ -68,7 +71,7 @@ fn classes_of(entry: &DatanodeEntry) -> BTreeSet<StorageClass> {
         .collect()
 }
 
-/// Returns the space of each class, by name. `nodes` have their own parts of shared space, and `totals` are complete.
+/// Returns the space of each class, by name. `nodes` have their own parts of shared space and what gives way, and `totals` are complete.
 pub fn spaces(leader: &LeaderState, nodes: &Nodes, totals: &FsStats) -> Vec<ClassSpace> {
     // A class whose datanodes are all dead still exists, without any space.
     let registry = &leader.replicas.registry;
@@ -83,11 +86,10 @@ pub fn spaces(leader: &LeaderState, nodes: &Nodes, totals: &FsStats) -> Vec<Clas
     }
 
     // A single class has the totals, which spares each statfs the work.
-    let without_garbage = (datanodes.len() > 1).then(|| leader.space.reclaim.garbage().without(nodes));
+    let is_single = datanodes.len() == 1;
     let describe = |(class, datanodes): (StorageClass, u32)| {
-        let [capacity, available] = without_garbage
-            .as_ref()
-            .map_or([totals.capacity, totals.available], |nodes| space::of_class(nodes, class));
+        let [capacity, available] =
+            if is_single { [totals.capacity, totals.available] } else { space::of_class(nodes, class) };
         let used = used_on(registry, class);
         ClassSpace { storage_class: class.number(), capacity: capacity.max(used), available, used, datanodes }
     };
@@ -114,13 +116,23 @@ pub fn blocked(leader: &LeaderState) -> impl Iterator<Item = BlockedClass> {
     // The counts are of the last pass, and the chunks may be gone since.
     let is_current = leader.sums().off_class_chunks > 0;
     let is_reported = move |class: StorageClass| is_current && exists(&leader.replicas.registry, class);
-    leader.moves.class_moves.blocked().iter().filter(move |(class, _)| is_reported(**class)).map(
-        |(class, chunks)| BlockedClass {
-            storage_class: class.number(),
-            lack_space: chunks.lack_space,
-            lack_datanodes: chunks.lack_datanodes,
-        },
-    )
+
+    // A class is not full while the trash can give way on it.
+    let gives_way = |class| {
+        shortage::can_give_way(
+            &leader.replicas.registry.nodes,
+            &leader.replicas.trash.survey,
+            class,
+            chunk_size(&leader.meta),
+        )
+    };
+    let describe = move |(class, chunks): (&StorageClass, &Blocked)| BlockedClass {
+        storage_class: class.number(),
+        lack_space: if gives_way(*class) { 0 } else { chunks.lack_space },
+        lack_datanodes: chunks.lack_datanodes,
+    };
+    let reported = leader.moves.class_moves.blocked().iter().filter(move |(class, _)| is_reported(**class));
+    reported.map(describe).filter(|class| class.lack_space + class.lack_datanodes > 0)
 }
 
 #[cfg(test)]

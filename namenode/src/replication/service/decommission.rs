@@ -15,6 +15,7 @@ use cairn_proto::store::{Chunk, Meta};
 use cairn_proto::{Error, ErrorCode};
 
 use super::shared::{Shared, not_leading, unreadable};
+use super::trash;
 use crate::propose::own;
 use crate::replication::round::leader_state::LeaderState;
 use crate::replication::scans::reading::{self, Request};
@@ -103,8 +104,13 @@ pub async fn forget(
     request: &ForgetDatanodeRequest,
 ) -> Result<DatanodeForgotten, Error> {
     let ForgetDatanodeRequest { node, uid } = *request;
-    let doubtful = shared.with(None, |leader, _| doubtful_with(leader, node)).ok_or_else(not_leading)??;
-    let op = mutation::Op::ForgetDatanode(ForgetDatanode { node, doubtful, uid });
+    let doubtful = || shared.with(None, |leader, _| doubtful_with(leader, node)).ok_or_else(not_leading)?;
+
+    // The trash gives up nothing for a request that is refused anyway. The datanodes may change while it does.
+    doubtful()?;
+    trash::give_up_on(shared, node).await;
+
+    let op = mutation::Op::ForgetDatanode(ForgetDatanode { node, doubtful: doubtful()?, uid });
     match (shared.propose)(own(op)).await?.result {
         Some(outcome::Result::DatanodeForgotten(step)) => Ok(step),
         Some(outcome::Result::Error(error)) => Err(error.into()),
@@ -147,9 +153,11 @@ pub fn write_policy(meta: &Meta) -> WritePolicy {
 async fn check(shared: &Arc<Shared>, gone: &BTreeSet<u32>, absence: Absence) -> Result<(), Error> {
     // The leader's copy lags by a round, and an administrator may have changed a setting just before.
     let policy = write_policy(&shared.read(records::meta)?.unwrap_or_default());
+    let stats = shared.read_stats()?;
     let known = shared.with(None, |leader, _| {
         let registry = &leader.replicas.registry;
-        let mut nodes = leader.space.reclaim.garbage().without(&registry.nodes_with_own_space());
+        let mut nodes =
+            leader.space.reclaim.reclaimed(&registry.nodes_with_own_space(), &leader.replicas, &stats);
         if absence == Absence::Removal {
             // Repair expects no replica on a datanode that was replaced.
             for id in registry.replaced() {

@@ -8,6 +8,7 @@ pub mod observation;
 mod open_chunks;
 pub mod shared;
 pub mod status;
+pub mod trash;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -147,25 +148,6 @@ impl ReplicationManager {
                 chosen
             })
             .ok_or_else(not_leading)?
-    }
-
-    /// Returns how many bytes the trash should free for the writers that have met full datanodes since the last call.
-    /// Writers wait while the trash has more than `lasting_bytes`.
-    pub fn space_wanted(&self, lasting_bytes: u64) -> u64 {
-        let wanted = self.0.with(None, |leader, _| {
-            leader.space.reclaim.wanted(&leader.replicas.registry.nodes, lasting_bytes)
-        });
-        wanted.unwrap_or(0)
-    }
-
-    /// As [`cairn_planner::space::lacking_headroom`]; 0 until all datanodes have reported to this leader.
-    pub fn lacking_headroom(&self, replicas: u32) -> u64 {
-        let lacking = self.0.with(None, |leader, _| {
-            let registry = &leader.replicas.registry;
-            let nodes = registry.nodes_with_own_space();
-            registry.used().map(|used| cairn_planner::space::lacking_headroom(&nodes, used, replicas))
-        });
-        lacking.flatten().unwrap_or(0)
     }
 
     /// Queues a chunk that was just sealed, so that its replicas are sealed soon: a client may wait for that.

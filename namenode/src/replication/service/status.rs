@@ -7,9 +7,11 @@ use cairn_planner::placement::{FULL_BELOW, has_room_for_writers};
 use cairn_planner::repair::InFlightCopies;
 use cairn_planner::scheduler::PAUSED;
 use cairn_planner::space;
+use cairn_planner::trash::Claim;
 use cairn_proto::fs::{self, ChunkInfo, CopyInfo, DatanodeInfo, FsStats, Liveness, RepairInfo, answer};
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::sort::SharedSort;
+use cairn_proto::store::ChunkIndex;
 use prost::Message;
 
 use super::class_status;
@@ -51,6 +53,8 @@ pub fn complete_answer(leader: &LeaderState, answer: &mut fs::Answer, now: Now, 
         }
         Some(answer::Result::NodeCheck(check)) => {
             for replica in &mut check.replicas {
+                replica.dropping |=
+                    replica.others.is_empty() && leader.replicas.trash.survey.has(replica.chunk);
                 replica.dropping &= !leader.replicas.uncommitted.is_reported(replica.chunk);
                 replica.holders.retain(|node| !leader.replicas.is_bad(replica.chunk, *node));
                 for part in &mut replica.others {
@@ -75,7 +79,8 @@ pub fn complete_answer(leader: &LeaderState, answer: &mut fs::Answer, now: Now, 
             status.blocked_classes = class_status::blocked(leader).collect();
             status.restore = leader.restore_info();
             status.copies = copies(&leader.replicas.in_flight);
-            status.stripes = Some(leader.space.stripes.info(leader.sums(), &leader.replicas.registry));
+            status.stripes =
+                Some(leader.space.stripes.info(&reported_sums(leader), &leader.replicas.registry));
             status.compaction =
                 Some(Box::new(leader.space.compactor.info(&leader.replicas.settings, leader.sums())));
         }
@@ -83,9 +88,16 @@ pub fn complete_answer(leader: &LeaderState, answer: &mut fs::Answer, now: Now, 
     }
 }
 
+/// Returns the sums over the chunks that anybody waits for.
+fn reported_sums(leader: &LeaderState) -> ChunkIndex {
+    leader.replicas.trash.survey.without_trash(leader.sums())
+}
+
 /// Sorts the replicas in the order in which to read them: live first, those known to be bad last.
 fn complete_chunk(leader: &LeaderState, chunk: &mut ChunkInfo) {
     let id = chunk.chunk;
+    chunk.is_removed =
+        leader.replicas.trash.survey.claim_on(id, chunk.live_bytes, chunk.kept_bytes) == Some(Claim::Trash);
     chunk.replication = (chunk.replication as usize).min(leader.replicas.replica_limit) as u32;
     for replica in &mut chunk.replicas {
         replica.liveness = leader.replicas.registry.liveness(replica.node).into();
@@ -115,20 +127,19 @@ fn complete_stripe(replicas: &Replicas, chunk: &mut ChunkInfo) {
 }
 
 fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
-    let (nodes, garbage) = (leader.replicas.registry.nodes_with_own_space(), leader.space.reclaim.garbage());
+    let nodes = leader.replicas.registry.nodes_with_own_space();
+    let reclaimed = leader.space.reclaim.reclaimed(&nodes, &leader.replicas, stats);
     stats.capacity = space::capacity_for_files(&nodes, stats.default_replication);
 
-    // Removed names give way like garbage. A datanode has at most one replica of their bytes.
-    let removed = leader.meta.removed.map_or(0, |totals| totals.raw_bytes);
-    let removed = removed.min(stats.removed_bytes.saturating_mul(nodes.len() as u64));
-    let available = space::available_for_files(&nodes, garbage, stats.default_replication);
-    stats.available = available.saturating_add(removed).min(stats.capacity);
-    let free = space::available_for_files(&nodes, &space::Reclaimable::default(), stats.default_replication);
+    let replicas = stats.default_replication;
+    let available = |nodes| space::available_for_files(nodes, &space::Reclaimable::default(), replicas);
+    stats.available = available(&reclaimed).min(stats.capacity);
+    let free = available(&nodes);
     stats.garbage = stats.available.saturating_sub(free);
     stats.used = leader.replicas.registry.used();
     // Open chunks and compaction fill a part of what the capacity leaves out.
     stats.capacity = stats.capacity.max(stats.used.unwrap_or(0));
-    stats.classes = class_status::spaces(leader, &nodes, stats);
+    stats.classes = class_status::spaces(leader, &reclaimed, stats);
 }
 
 /// Adds up the copies between each two datanodes. Those with the most bytes come first.
@@ -192,7 +203,8 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, Now { ms: no
 
 /// Adds whether writes go on, and which datanodes are full or drained.
 fn add_verdicts(leader: &LeaderState, status: &mut fs::ClusterStatus) {
-    let nodes = leader.space.reclaim.garbage().without(&leader.replicas.registry.nodes);
+    let stats = status.fs.clone().unwrap_or_default();
+    let nodes = leader.space.reclaim.reclaimed(&leader.replicas.registry.nodes, &leader.replicas, &stats);
     status.writes_lack_datanodes = decommission::write_policy(&leader.meta).lacking_datanodes(&nodes) as u32;
     for info in &mut status.datanodes {
         let Some(node) = nodes.get(&info.node) else { continue };
@@ -242,7 +254,7 @@ pub fn repair(leader: &LeaderState) -> RepairInfo {
         auditing: !leader.scans.has_caught_up(Purpose::Audit),
         waiting: totals.waiting,
         misplaced: totals.misplaced,
-        off_class: leader.sums().off_class_chunks,
+        off_class: reported_sums(leader).off_class_chunks,
         off_class_blocked: class_status::blocked(leader).map(|one| one.lack_space + one.lack_datanodes).sum(),
         paused: PAUSED.contains(&leader.replicas.settings.copy_pace()),
     }

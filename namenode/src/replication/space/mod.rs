@@ -71,8 +71,7 @@ impl Space {
         now_ms: u64,
     ) {
         // A writer that waits may want more replicas than the default.
-        let has_waiter =
-            self.purges.writer_waited_ms.is_some_and(|at_ms| now_ms < at_ms + RECLAIM_TIMEOUT_MS);
+        let has_waiter = self.has_waiting_writer(now_ms);
         self.reclaim.is_pressed = space::is_pressed(&registry.nodes, meta.default_replication) || has_waiter;
         self.reclaim.scarcity = match self.reclaim.is_pressed {
             true => Scarcity::greatest(),
@@ -85,6 +84,11 @@ impl Space {
             |id: &u32| uses_classes && registry.nodes.get(id).is_some_and(|node| node.takes_replicas());
         let counted = registry.datanodes.iter().filter(|(id, _)| counts(id));
         self.reclaim.class_scarcity = ClassScarcity::new(counted.flat_map(|(_, entry)| &entry.disks));
+    }
+
+    /// Whether a writer was recently told to wait for space.
+    pub fn has_waiting_writer(&self, now_ms: u64) -> bool {
+        self.purges.writer_waited_ms.is_some_and(|at_ms| now_ms < at_ms + RECLAIM_TIMEOUT_MS)
     }
 
     /// Returns compaction's policy in this round.
@@ -146,7 +150,8 @@ impl Space {
         let writing = if is_written { Writing::InProgress } else { Writing::Idle };
 
         // A small or shared disk can be full while its reserve is still a large share of its space.
-        let scarcity = match self.compaction_policy(&replicas.settings, meta).is_pressed {
+        let is_pressed = self.compaction_policy(&replicas.settings, meta).is_pressed;
+        let scarcity = match is_pressed || self.reclaim.shortage.is_obstacle(id) {
             true => Scarcity::greatest(),
             false => self.reclaim.class_scarcity.of_chunk(record),
         };
@@ -156,6 +161,7 @@ impl Space {
     /// Forgets a chunk that no longer exists, and has the replicas deleted that its purge has left.
     pub fn chunk_gone(&mut self, registry: &mut DatanodeRegistry, id: u64, now_ms: u64) {
         self.survey.forget(id);
+        self.reclaim.shortage.forget(id);
         self.purges.chunk_gone(registry, id, now_ms);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Garbage is kept while there is space. When space runs out, garbage goes first: the log purges it,
 //! datanodes delete it, and their heartbeats report the free space. That takes seconds, during which writers
-//! wait instead of getting `NoSpace`. Then the trash gives up what programs have deleted. Once the cluster is
+//! wait instead of getting `NoSpace`. Then the trash gives way. Once the cluster is
 //! full, and as long as no space is freed, writers get `NoSpace` at once.
 
 use std::collections::BTreeMap;
@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use cairn_planner::class_scarcity::ClassScarcity;
 use cairn_planner::placement::{self, PlacementRequest};
 use cairn_planner::space::{GarbageKind, Reclaimable, Scarcity};
+use cairn_planner::trash::shortage::{Shortage, Wave};
+use cairn_planner::trash::survey::Survey;
 use cairn_planner::{Node, Nodes};
 use cairn_proto::fs::FsStats;
 use cairn_proto::store::Meta;
@@ -23,9 +25,6 @@ pub const RECLAIM_TIMEOUT_MS: u64 = 15_000;
 
 /// Time until a datanode reports freed space, in milliseconds: a heartbeat, and the time to measure it.
 const NEWS_MS: u64 = 2_000;
-
-/// Part of the datanodes' capacity that the trash frees at a time, as the divisor.
-const TRASH_SHARE: u64 = 100;
 
 /// State of the space that is being reclaimed.
 #[derive(Debug, Default)]
@@ -45,10 +44,8 @@ pub struct SpaceReclaim {
     progress_ms: u64,
     /// Time of the last deletion or compaction on each datanode.
     deleted_ms: BTreeMap<u32, u64>,
-    /// Whether a writer has met full datanodes. Garbage does not count: that of unfinished writes looks the same.
-    is_wanted: bool,
-    /// Bytes in the trash that are known to stay there when the disks are full.
-    lasting_trash_bytes: u64,
+    /// Where the trash has to give way.
+    pub shortage: Shortage,
 }
 
 impl SpaceReclaim {
@@ -63,16 +60,16 @@ impl SpaceReclaim {
         self.deleted_ms.extend(nodes.map(|node| (node, now_ms)));
     }
 
-    /// Returns how many bytes the trash should free, once for all writers that have met full datanodes.
-    pub fn wanted(&mut self, nodes: &Nodes, lasting_trash_bytes: u64) -> u64 {
-        self.lasting_trash_bytes = lasting_trash_bytes;
-        let share = nodes.values().map(|node| node.capacity / TRASH_SHARE).fold(0, u64::saturating_add);
-        if std::mem::take(&mut self.is_wanted) { share.max(2 * placement::FULL_BELOW) } else { 0 }
+    /// Returns a search for what the trash has to give up, if anything.
+    pub fn next_wave(&mut self, nodes: &Nodes, survey: &Survey, now_ms: u64) -> Option<Wave> {
+        self.shortage.next_wave(nodes, &self.garbage.without(nodes), survey, now_ms)
     }
 
-    /// Returns the garbage that is deleted when its space is needed.
-    pub fn garbage(&self) -> &Reclaimable {
-        &self.garbage
+    /// Returns datanodes as they are once the garbage and the trash have given way. `stats` are the current totals.
+    pub fn reclaimed(&self, nodes: &Nodes, replicas: &Replicas, stats: &FsStats) -> Nodes {
+        let mut nodes = self.garbage.without(nodes);
+        replicas.trash.add_to(&mut nodes, stats);
+        nodes
     }
 }
 
@@ -130,10 +127,8 @@ impl SpaceReclaim {
         let in_progress =
             || ErrorCode::Unavailable.because("space is being freed: the datanodes are deleting garbage");
         let nodes = &replicas.registry.nodes;
-        let chosen = placement::choose(nodes, request);
-        let count = chosen.as_ref().map_or(0, Vec::len);
-        self.is_wanted |= count < request.replicas && nodes.values().any(is_full);
-        match chosen {
+        self.shortage.note_write(nodes, request, now_ms);
+        match placement::choose(nodes, request) {
             Ok(chosen) => {
                 self.due.take_if(|_| !request.is_owed);
                 Ok(chosen)
@@ -162,10 +157,12 @@ impl SpaceReclaim {
             self.progress_ms = now_ms;
             passes + 2
         });
-        if named(stats.live_bytes, stats.kept_bytes) < self.named.1
-            || stats.trash_bytes > self.lasting_trash_bytes
-            || stats.removed_bytes > 0
-        {
+        let nodes = &replicas.registry.nodes;
+        let fits = |nodes: &Nodes| placement::choose(nodes, request).is_ok();
+        let fits_without_garbage = fits(&self.garbage.without(nodes));
+        let trash_may_help = replicas.trash.has_grown(stats)
+            || (!fits_without_garbage && fits(&self.reclaimed(nodes, replicas, stats)));
+        if named(stats.live_bytes, stats.kept_bytes) < self.named.1 || trash_may_help {
             // Files or snapshots have released bytes since the last complete pass began, or the trash may do so.
             self.progress_ms = now_ms;
             return true;
@@ -173,12 +170,11 @@ impl SpaceReclaim {
         if now_ms.saturating_sub(self.progress_ms) >= RECLAIM_TIMEOUT_MS {
             return false;
         }
-        let nodes = &replicas.registry.nodes;
         passes < due
             || nodes
                 .iter()
                 .any(|(&id, node)| is_full(node) && is_freeing(replicas, &self.deleted_ms, id, now_ms))
-            || placement::choose(&self.garbage.without(nodes), request).is_ok()
+            || fits_without_garbage
     }
 }
 

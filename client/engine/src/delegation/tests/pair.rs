@@ -149,12 +149,15 @@ impl Pair {
             Step::Unlink { at } => {
                 let place = self.place(at);
                 let done = self.tree.unlink(&place, now);
-                (done.map(drop), self.send(0, Op::Unlink(fs::Unlink { at: node(&place), skip_trash: false })))
+                (
+                    done.map(drop),
+                    self.send(0, Op::Unlink(fs::Unlink { at: node(&place), skip_trash: false, remover: 0 })),
+                )
             }
             Step::Rmdir { at } => {
                 let place = self.place(at);
                 let done = self.tree.rmdir(&place, now);
-                (done.map(drop), self.send(0, Op::Rmdir(fs::Rmdir { at: node(&place) })))
+                (done.map(drop), self.send(0, Op::Rmdir(fs::Rmdir { at: node(&place), remover: 0 })))
             }
             Step::Rename { from, to, no_replace } => {
                 let (from, to) = (self.place(from), self.place(to));

@@ -58,7 +58,7 @@ fn a_number_needs_the_search_permissions_of_a_path() {
         lock(file, fs::LockMode::Exclusive),
         Op::Open(fs::OpenInode { inode: file }),
         Op::Link(fs::Link { from: Some(by_inode(file)), at: at("/tmp/link") }),
-        Op::Unlink(fs::Unlink { at: below(directory, "f"), skip_trash: false }),
+        Op::Unlink(fs::Unlink { at: below(directory, "f"), skip_trash: false, remover: 0 }),
     ];
     assert_eq!([home, directory, file].map(|inode| bob_reaches(&cluster, inode)), [true, false, false]);
     for op in changes.clone() {
@@ -91,7 +91,7 @@ fn a_removed_file_is_as_private_as_its_last_name_was() {
     for (mode, is_reached) in [(0o700, false), (0o711, true), (0o701, true)] {
         let (mut cluster, file) = with_private_home();
         cluster.run(chmod("/home", mode)).unwrap();
-        let rmdir = |path| Op::Rmdir(fs::Rmdir { at: at(path) });
+        let rmdir = |path| Op::Rmdir(fs::Rmdir { at: at(path), remover: 0 });
         for op in [unlink("/home/d/f"), rmdir("/home/d"), rmdir("/home")] {
             cluster.run(op).unwrap();
             assert_eq!(bob_reaches(&cluster, file), is_reached);

@@ -54,7 +54,7 @@ fn a_chmod_between_the_removals_of_one_command_counts() {
     let cluster = &mut keeping();
     make(cluster, &["d/", "d/e/", "d/e/public", "d/e/private"]);
     chmod(cluster, "d/e", 0o777);
-    let ops = [removal("d/e/public"), mode_change("d", 0o700), removal("d/e/private")];
+    let ops = [removal(0, "d/e/public"), mode_change("d", 0o700), removal(0, "d/e/private")];
     let mutations = ops.into_iter().map(|op| Mutation { op: Some(op) }).collect();
     cluster.run(Op::Transaction(fs::Transaction { expected: Vec::new(), mutations })).unwrap();
     cluster.cred = user(6);

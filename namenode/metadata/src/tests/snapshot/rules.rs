@@ -17,10 +17,13 @@ fn nothing_in_a_snapshot_can_be_changed() {
     assert_eq!(code(cluster.mkdir("d/.snapshot")), ErrorCode::ReadOnly);
     assert_eq!(code(cluster.removed("d/.snapshot/s/f")), ErrorCode::ReadOnly);
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: here(top, "f"), skip_trash: false }))),
+        code(cluster.run(Op::Unlink(Unlink { at: here(top, "f"), skip_trash: false, remover: 0 }))),
         ErrorCode::ReadOnly
     );
-    assert_eq!(code(cluster.run(Op::Rmdir(Rmdir { at: at("d/.snapshot") }))), ErrorCode::ReadOnly);
+    assert_eq!(
+        code(cluster.run(Op::Rmdir(Rmdir { at: at("d/.snapshot"), remover: 0 }))),
+        ErrorCode::ReadOnly
+    );
     assert_eq!(code(cluster.moved("d/.snapshot/s/f", "d/x")), ErrorCode::ReadOnly);
     assert_eq!(code(cluster.moved("d/f", "d/.snapshot/s/x")), ErrorCode::ReadOnly);
     assert_eq!(code(cluster.truncate("d/.snapshot/s/f", 0)), ErrorCode::ReadOnly);
@@ -76,7 +79,7 @@ fn a_directory_with_snapshots_stays_where_it_is() {
     cluster.mkdir("up").unwrap();
     cluster.mkdir("up/d").unwrap();
     cluster.snapshot("up/d", "s").unwrap();
-    let refused = cluster.run(Op::Rmdir(Rmdir { at: at("up/d") })).unwrap_err();
+    let refused = cluster.run(Op::Rmdir(Rmdir { at: at("up/d"), remover: 0 })).unwrap_err();
     assert!(refused.code == ErrorCode::Busy && refused.detail.contains("cairn snapshot"), "{refused}");
     assert_eq!(code(cluster.moved("up/d", "up/e")), ErrorCode::Busy);
     assert_eq!(

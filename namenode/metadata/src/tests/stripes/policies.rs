@@ -131,7 +131,7 @@ fn a_policy_falls_when_the_file_and_the_snapshot_that_asked_for_it_are_gone() {
     cluster.protect("d", REPLICAS);
     let chunk = cluster.shared_chunk(&["d/a", "d/jar", "d/b"], 1);
     let reviewed = |cluster: &mut TestCluster| {
-        cluster.leader(Op::ReviewPolicy(ReviewPolicy { chunk })).unwrap();
+        cluster.leader(Op::ReviewPolicy(ReviewPolicy { chunk, outdated: Vec::new() })).unwrap();
         cluster.assert_sound();
         cluster.policy_of(chunk)
     };

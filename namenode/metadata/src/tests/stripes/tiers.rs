@@ -52,7 +52,7 @@ fn due(cluster: &TestCluster) -> Vec<u64> {
 }
 
 fn review(cluster: &mut TestCluster, chunk: u64) {
-    cluster.leader(Op::ReviewPolicy(ReviewPolicy { chunk })).unwrap();
+    cluster.leader(Op::ReviewPolicy(ReviewPolicy { chunk, outdated: Vec::new() })).unwrap();
 }
 
 /// Lets hours pass, and then reviews what is due. Returns the number of steps.
@@ -259,6 +259,25 @@ fn a_clone_shares_the_tier_of_its_youngest_file_and_divides_no_chunk() {
     pass(cluster, 0);
     assert_eq!(tier_after(cluster, 8, chunk), HOT);
     assert!(!aging::is_divided(&cluster.chunk(chunk).unwrap()));
+}
+
+#[test]
+fn a_clone_leaves_the_class_of_its_source_while_that_is_in_the_trash() {
+    let cluster = &mut cluster_with(HOT);
+    cluster.upgrade(cairn_proto::limits::LEVEL_0_5);
+    cluster.run(Op::SetTrash(cairn_proto::fs::SetTrash { keep_ns: 100 * HOUR })).unwrap();
+    let chunk = cluster.shared_chunk(&["d/source"], 1);
+    cluster.copy_file("d/source", "d/clone");
+    set(cluster, "d/clone", COLD);
+    assert_eq!(tier_after(cluster, 1, chunk), HOT);
+
+    // The leader's survey of the trash finds such chunks.
+    let item = cluster.discard("d/source").unwrap().item;
+    cluster.leader(Op::ReviewPolicy(ReviewPolicy { chunk: 0, outdated: vec![chunk] })).unwrap();
+    assert_eq!(tier_after(cluster, 1, chunk), "3x@hdd", "the source keeps its protection");
+
+    cluster.restore(item, None, false).unwrap();
+    assert_eq!(tier_after(cluster, 2, chunk), HOT);
 }
 
 #[test]

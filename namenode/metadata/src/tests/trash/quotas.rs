@@ -1,7 +1,7 @@
 //! The trash and the uploads are no way around a quota.
 
 use cairn_proto::fs::{Link, RemoveXattr, RenameMode, SetAttr};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
+use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 
 use super::*;
 use crate::accounting::trash_charge::GRACE_NS;
@@ -36,7 +36,7 @@ fn remaining(cluster: &mut TestCluster) -> Vec<u64> {
 }
 
 fn remaining_now(cluster: &mut TestCluster) -> Vec<u64> {
-    cluster.free(0);
+    cluster.free();
     cluster.trash(false).unwrap().items.iter().map(|item| item.item).collect()
 }
 
@@ -49,8 +49,8 @@ fn connect_as(cluster: &mut TestCluster, client: &str) {
 }
 
 #[test]
-fn the_oldest_items_of_a_quota_give_way_to_its_writes() {
-    for (level, purged) in [(LEVEL_0_3, 0), (LEVEL_0_4, 3)] {
+fn only_version_0_4_purges_the_oldest_items_of_a_quota_for_its_writes() {
+    for (level, purged) in [(LEVEL_0_3, 0), (LEVEL_0_4, 3), (LEVEL_0_5, 0)] {
         let cluster = &mut with_quota(level);
         let mut expected = vec![removed(cluster, "elsewhere", 500)];
         let items = [40; 5].map(|bytes| removed(cluster, "q/f", bytes));

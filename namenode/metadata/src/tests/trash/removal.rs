@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{FreeTrash, Link, OpenInode, RemovalMode, RemoveTree, SetAttr, SetXattr, TreeRemoved};
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, LEVEL_0_5};
 
 use super::*;
 use crate::namespace::removal::{MAX_CHECKED, MAX_REMOVED};
 use crate::store::Table;
-use crate::trash_expiry::Search;
+use crate::trash::expiry::{Search, Victims};
+use crate::trash::walk::Walk;
 
 impl TestCluster {
     fn removing(keep_ns: i64) -> TestCluster {
@@ -61,11 +62,26 @@ impl TestCluster {
     }
 
     /// Takes the leader's steps until there are none.
-    pub(super) fn free(&mut self, wanted_bytes: u64) {
+    pub(super) fn free(&mut self) {
         let search = std::cell::RefCell::new(Search::default());
-        search.borrow_mut().wanted_bytes = wanted_bytes;
         while let Some(step) = self.view(|view| search.borrow_mut().next(view, self.time_ns, 0).unwrap()) {
             self.leader(Op::FreeTrash(step)).unwrap();
+        }
+        self.assert_sound();
+    }
+
+    /// Purges the first files of a walk, as if datanodes needed their space.
+    fn give_way(&mut self, files: usize) {
+        let mut walk = Walk::default();
+        let mut found = Vec::new();
+        while !walk.is_done() {
+            found.extend(walk.step(&*self.store.snapshot().unwrap()).unwrap());
+        }
+
+        let mut victims = Victims::default();
+        found.into_iter().take(files).flat_map(|data| data.entries).for_each(|entry| victims.add(entry));
+        while let Some(step) = victims.next(&*self.store.snapshot().unwrap()).unwrap() {
+            self.leader(step).unwrap();
         }
         self.assert_sound();
     }
@@ -153,7 +169,7 @@ fn a_large_tree_disappears_whatever_the_quota_and_the_leader_frees_it() {
     cluster.cred = root();
     assert_eq!(code(cluster.stat("t")), ErrorCode::NotFound);
     assert!(cluster.trash(true).unwrap().items.is_empty());
-    cluster.free(0);
+    cluster.free();
     assert_eq!(cluster.names_below(""), 2, "/.trash/0");
 }
 
@@ -167,37 +183,59 @@ fn a_tree_that_was_not_checked_loses_nothing_that_its_remover_may_not_remove() {
     cluster.cred = user(7);
     assert_eq!(code(cluster.remove_tree("t", RemovalMode::AtOnce)), ErrorCode::PermissionDenied);
     cluster.remove_tree("t", RemovalMode::Checked).unwrap();
-    cluster.free(0);
+    cluster.free();
     cluster.cred = root();
     let item = cluster.trash(false).unwrap().items[0].item;
     assert!(cluster.stat(&format!(".trash/0/{item}/t/theirs/0")).is_ok());
 }
 
 #[test]
-fn full_disks_purge_the_oldest_of_what_programs_have_deleted() {
-    let mut cluster = TestCluster::removing(KEEP);
-    for name in ["by hand", "a", "b", "c"] {
-        let (file, chunk) = (cluster.create(name).unwrap().inode, cluster.allocate());
-        cluster.commit(file, vec![extent(0, chunk, 0, 10)]).unwrap();
+fn the_oldest_items_give_way_and_before_version_0_5_only_those_of_programs() {
+    for (level, first_left, last_left) in [(LEVEL_0_4, ["/by hand", "/c"], 1), (LEVEL_0_5, ["/b", "/c"], 0)] {
+        let mut cluster = TestCluster::removing(KEEP);
+        cluster.upgrade(level);
+        for name in ["by hand", "a", "b", "c"] {
+            cluster.filled(name, 10).unwrap();
+        }
+        let by_hand = cluster.discard("by hand").unwrap().item;
+        for name in ["a", "b", "c"] {
+            cluster.remove_tree(name, RemovalMode::Entry).unwrap();
+        }
+        let left = |cluster: &TestCluster| -> Vec<_> {
+            cluster.trash(true).unwrap().items.into_iter().map(|item| item.path).collect()
+        };
+
+        cluster.free();
+        assert_eq!(left(&cluster).len(), 4);
+        cluster.give_way(2);
+        assert_eq!(left(&cluster), first_left);
+
+        cluster.give_way(usize::MAX);
+        let step = FreeTrash { items: vec![by_hand], for_space: true, leftovers: false };
+        cluster.leader(Op::FreeTrash(step)).unwrap();
+        assert_eq!(left(&cluster).len(), last_left);
+
+        cluster.time_ns += KEEP;
+        cluster.free();
+        assert!(left(&cluster).is_empty());
     }
-    let by_hand = cluster.discard("by hand").unwrap().item;
-    ["a", "b", "c"].into_iter().for_each(|name| _ = cluster.remove_tree(name, RemovalMode::Entry).unwrap());
-    let left = |cluster: &TestCluster| -> Vec<_> {
-        cluster.trash(true).unwrap().items.into_iter().map(|item| item.path).collect()
-    };
-    let lasting = |cluster: &TestCluster| cluster.view(|view| Search::default().lasting_bytes(view).unwrap());
-    cluster.free(0);
-    assert_eq!((left(&cluster).len(), lasting(&cluster)), (4, 0));
-    cluster.free(15);
-    assert_eq!(left(&cluster), ["/by hand", "/c"]);
-    cluster.free(u64::MAX);
-    cluster
-        .leader(Op::FreeTrash(FreeTrash { items: vec![by_hand], for_space: true, leftovers: false }))
-        .unwrap();
-    assert_eq!((left(&cluster).len(), lasting(&cluster)), (1, 10));
-    cluster.time_ns += KEEP;
-    cluster.free(0);
-    assert!(left(&cluster).is_empty());
+}
+
+#[test]
+fn an_item_does_not_give_way_for_a_file_that_has_another_name() {
+    let mut cluster = TestCluster::removing(KEEP);
+    cluster.upgrade(LEVEL_0_5);
+    for (name, link) in [("a", "stays"), ("b", "goes")] {
+        cluster.filled(name, 10).unwrap();
+        cluster.run(Op::Link(Link { from: at(name), at: at(link) })).unwrap();
+    }
+    for name in ["a", "b", "goes"] {
+        cluster.discard(name).unwrap();
+    }
+
+    cluster.give_way(usize::MAX);
+    let left = cluster.trash(true).unwrap().items;
+    assert_eq!(Vec::from_iter(left.into_iter().map(|item| item.path)), ["/a"]);
 }
 
 #[test]
@@ -263,10 +301,10 @@ fn what_earlier_gateways_have_left_is_freed() {
             ..SetAttr::default()
         }))
         .unwrap();
-    cluster.free(0);
+    cluster.free();
     assert_eq!(cluster.names_below(".trash"), 6, "the gateway may be at work");
     cluster.time_ns += 600_000_000_000;
-    cluster.free(0);
+    cluster.free();
     assert_eq!(cluster.names_below(".trash"), 1, "/.trash/0");
 }
 
@@ -290,10 +328,10 @@ fn expiry_keeps_what_another_user_protects_and_goes_on_with_later_items() {
     cluster.create("t/sticky/own").unwrap();
     let item = cluster.discard("t").unwrap().item;
     cluster.time_ns += 2 * KEEP;
-    cluster.free(0);
+    cluster.free();
     cluster.discard("later").unwrap();
     cluster.time_ns += 2 * KEEP;
-    cluster.free(0);
+    cluster.free();
     let items = cluster.trash(false).unwrap().items;
     assert_eq!(Vec::from_iter(items.iter().map(|it| (it.item, it.names, it.is_kept))), [(item, 7, true)]);
     cluster.restore(item, None, false).unwrap();

@@ -134,9 +134,9 @@ pub async fn change(cluster: &Cluster, top: &str, fixed: &[&str], rng: &mut StdR
             Op::Rename(fs::Rename { from: Some(moved.place.clone()), to: new, mode: rng.random_range(0..3) })
         }
         (15, _) if any.attr.kind() != FileKind::Directory => {
-            Op::Unlink(fs::Unlink { at: place, skip_trash: false })
+            Op::Unlink(fs::Unlink { at: place, skip_trash: false, remover: 0 })
         }
-        (15, _) if !is_fixed(any) => Op::Rmdir(fs::Rmdir { at: place }),
+        (15, _) if !is_fixed(any) => Op::Rmdir(fs::Rmdir { at: place, remover: 0 }),
         (16, _) => {
             let size = (any.attr.kind() == FileKind::File).then(|| rng.random_range(0..60));
             Op::SetAttr(fs::SetAttr { at: own, mode: Some(mode), uid: Some(uid), size, ..Default::default() })

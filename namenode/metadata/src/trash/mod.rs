@@ -3,9 +3,14 @@
 //! Each user has a private directory there, and each item its own directory in that, named by its number, so
 //! that names never collide. [`Table::Trash`] records where the item was. An item that a user moves or
 //! removes by hand, alone or with a directory above it, is no longer one. Users add nothing there by
-//! hand (`namespace::system_dirs`), and an item stays charged to its quotas ([`trash_charge`]).
+//! hand (`namespace::system_dirs`).
 //!
 //! A large tree that is deleted for good is an item, too, until the leader has freed it; no listing shows it.
+
+pub(crate) mod early_purge;
+pub mod expiry;
+pub(crate) mod membership;
+pub mod walk;
 
 use std::ops::ControlFlow;
 
@@ -14,9 +19,10 @@ use cairn_proto::fs::{
     TrashList, TrashPurged, answer, outcome,
 };
 use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
-use cairn_proto::store::Trash;
+use cairn_proto::store::{EarlyPurgeCause, Trash};
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
+use self::expiry::is_due;
 use crate::accounting::dir_usage::TRASH_DIR_NAME;
 use crate::accounting::{dir_usage, trash_charge, usage};
 use crate::error::{ApplyError, ApplyResult, NOTHING};
@@ -28,7 +34,6 @@ use crate::namespace::rename;
 use crate::namespace::resolve::{EntryRef, existing, resolve_place};
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
-use crate::trash_expiry::{self, is_due};
 use crate::txn::batch::Batch;
 use crate::{key, settings, snapshot};
 
@@ -37,8 +42,8 @@ const MAX_TAKEN: usize = 1024;
 /// Maximum number of items examined for one page.
 const PAGE: usize = 1024;
 
-/// Returns the bytes of all files in the trash, of every user.
-pub(crate) fn bytes(view: &dyn View) -> Result<u64, StoreError> {
+/// Returns the bytes of all files in `/.trash`, of every user.
+pub fn bytes(view: &dyn View) -> Result<u64, StoreError> {
     let Some(top) = records::dentry(view, ROOT_INODE, TRASH_DIR_NAME)? else { return Ok(0) };
     Ok(records::tree(view, top.inode)?.map_or(0, |tree| tree.bytes))
 }
@@ -292,6 +297,9 @@ pub(crate) fn purge_due(batch: &mut Batch, items: &[u64], for_space: bool) -> Ap
         if left == 0 {
             done.end = false;
         } else if is_in_place(batch, item, &record)? {
+            if for_space && !is_due(&batch.meta, &record, batch.now, false) {
+                early_purge::record(batch, EarlyPurgeCause::Datanodes)?;
+            }
             let part = match record.uid != 0 && batch.meta.feature_level >= LEVEL_0_3 {
                 true => expire(batch, item, record, &mut left)?,
                 false => purge(batch, item, record, None, &mut left)?,
@@ -307,13 +315,13 @@ pub(crate) fn purge_due(batch: &mut Batch, items: &[u64], for_space: bool) -> Ap
     Ok(outcome::Result::TrashPurged(done))
 }
 
-/// Takes a step of the leader, as [`trash_expiry::Search`] has chosen it.
+/// Takes a step of the leader, as [`expiry::Search`] has chosen it.
 pub(crate) fn free(batch: &mut Batch, request: &FreeTrash) -> ApplyResult<outcome::Result> {
     if batch.meta.feature_level < LEVEL_0_2 {
         return Err(ErrorCode::NotSupported.because("some namenodes are older: upgrade them first").into());
     }
     if request.leftovers
-        && let Some(place) = trash_expiry::leftovers(batch, batch.now)?
+        && let Some(place) = expiry::leftovers(batch, batch.now)?
     {
         let trees = existing(batch, &place)?;
         hide(batch, &Cred::root(), &place, &trees)?;
@@ -345,8 +353,7 @@ fn purge(
 
 /// As [`purge`], for a user's item that is due. A rename has brought it here, which needs no right to what is below.
 fn expire(batch: &mut Batch, item: u64, record: Trash, left: &mut usize) -> ApplyResult<TrashPurged> {
-    let of_older_item = Cred { uid: record.uid, gid: batch.inode(item)?.gid, groups: Vec::new() };
-    let user = record.user.clone().unwrap_or(of_older_item);
+    let user = expiring_user(batch, item, &record)?.expect("the item is a user's");
     let step = Step::take(batch, Rule::Expire(&user), item, &record.cursor, *left)?;
     *left = step.left;
     if self::record(batch, item)?.is_some() {
@@ -357,6 +364,13 @@ fn expire(batch: &mut Batch, item: u64, record: Trash, left: &mut usize) -> Appl
         }
     }
     Ok(TrashPurged { names: step.names, end: step.done.end })
+}
+
+/// Returns the user with whose rights an item expires; `None`: it is root's.
+fn expiring_user(view: &dyn View, item: u64, record: &Trash) -> Result<Option<Cred>, StoreError> {
+    let gid = records::inode(view, item)?.unwrap_or_default().gid;
+    let of_older_item = Cred { uid: record.uid, gid, groups: Vec::new() };
+    Ok((record.uid != 0).then(|| record.user.clone().unwrap_or(of_older_item)))
 }
 
 /// Returns a page of the trash.
@@ -379,7 +393,7 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListTrash) -> ApplyRe
         let record: Trash = records::decode(Table::Trash, &value)?;
         let is_shown = record.remover.is_none() && (request.all || record.uid == cred.uid);
         if is_shown && is_in_place(view, item, &record)? {
-            page.items.push(shown(view, item, &record)?);
+            page.items.push(TrashItem { is_incomplete: record.deleting, ..shown(view, item, &record)? });
         }
     }
     Ok(answer::Result::Trash(page))
@@ -396,5 +410,6 @@ fn shown(view: &dyn View, item: u64, record: &Trash) -> Result<TrashItem, StoreE
         names: tree.inodes,
         bytes: tree.bytes,
         is_kept: record.is_kept,
+        is_incomplete: false,
     })
 }

@@ -1,18 +1,20 @@
-//! Determines which items of the trash the leader purges.
+//! Determines which items of the trash the leader purges, and turns those that it has chosen for their space into steps.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use cairn_proto::ROOT_INODE;
-use cairn_proto::fs::{FileKind, FreeTrash};
+use cairn_proto::fs::{ExpireRemoved, FileKind, FreeTrash, mutation};
+use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::store::{Meta, Trash};
 
-use crate::accounting::dir_usage::{self, TRASH_DIR_NAME};
+use super::walk::Entry;
+use crate::accounting::dir_usage::TRASH_DIR_NAME;
 use crate::accounting::trash_charge;
-use crate::namespace::removal::MAX_REMOVED;
 use crate::namespace::resolve::EntryRef;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};
-use crate::{key, records, time};
+use crate::{key, records, removed_names, time};
 
 /// Directory in the trash's, into which clients move the trees that they delete below feature level 10.
 const LEFTOVERS: &[u8] = b".removed";
@@ -24,14 +26,26 @@ const MAX_ITEMS: usize = 256;
 /// Maximum number of records that one search reads.
 const MAX_READ: usize = 16 << 10;
 
-/// Whether the leader may purge an item. `for_space`: the disks are full.
+/// Whether the leader may purge an item. `for_space`: its room is needed.
 pub(crate) fn is_due(meta: &Meta, record: &Trash, now_ns: i64, for_space: bool) -> bool {
     let has_expired = meta.trash_keep_ns > 0 && now_ns.saturating_sub(record.time_ns) >= meta.trash_keep_ns;
-    !record.is_kept && (has_expired || record.remover.is_some() || (for_space && record.expendable))
+    !record.is_kept && (has_expired || record.remover.is_some() || (for_space && gives_way(meta, record)))
 }
 
-fn is_expendable(record: &Trash) -> bool {
-    record.expendable && !record.is_kept
+/// Whether an item is purged when its room is needed.
+pub(super) fn gives_way(meta: &Meta, record: &Trash) -> bool {
+    let is_expendable = record.expendable || record.remover.is_some() || meta.feature_level >= LEVEL_0_5;
+    is_expendable && !record.is_kept
+}
+
+/// Returns the first item with a number above `after`.
+pub(super) fn item_after(view: &dyn View, after: u64) -> Result<Option<(u64, Trash)>, StoreError> {
+    let mut found = None;
+    visit(view, after, |item, record| {
+        found = Some((item, record.clone()));
+        false
+    })?;
+    Ok(found)
 }
 
 /// Returns the next expired item with a number above `after`, if there is one. Numbers only grow and time
@@ -54,7 +68,7 @@ fn expired(view: &dyn View, now_ns: i64, after: u64) -> Result<Vec<u64>, StoreEr
 fn displaced(view: &dyn View, now_ns: i64, after: u64) -> Result<Vec<u64>, StoreError> {
     for quota in trash_charge::marked_quotas(view)? {
         let Some(item) = trash_charge::oldest(view, quota, 1)?.pop() else { continue };
-        let is_begun = crate::trash::record(view, item)?.is_some_and(|record| record.deleting);
+        let is_begun = super::record(view, item)?.is_some_and(|record| record.deleting);
         if item > after && trash_charge::needs_room(view, quota, is_begun, now_ns)? {
             return trash_charge::oldest(view, quota, MAX_ITEMS);
         }
@@ -100,17 +114,11 @@ pub struct Search {
     removed: u64,
     /// All items up to this number are kept.
     kept: u64,
-    /// No item up to this number is expendable.
-    expendable: u64,
-    /// A large item that is being purged for its space, and its bytes before the last step.
-    begun: (u64, u64),
-    /// Bytes of expendable items that are to be purged for their space.
-    pub wanted_bytes: u64,
 }
 
 impl Search {
     /// Returns the next step, with items above `after`: removed trees first, then what has expired, then what
-    /// quotas have no room for, then the oldest expendable items.
+    /// quotas have no room for.
     pub fn next(
         &mut self,
         view: &dyn View,
@@ -125,51 +133,68 @@ impl Search {
         if items.is_empty() {
             items = displaced(view, now_ns, after)?;
         }
-        let for_space = items.is_empty() && self.wanted_bytes > 0;
-        if for_space && let Some(found) = find(view, &mut self.expendable, is_expendable)? {
-            items = self.take(view, found.into_iter().filter(|item| *item > after))?;
-        }
         let leftovers = items.is_empty() && after == 0 && leftovers(view, now_ns)?.is_some();
-        Ok((leftovers || !items.is_empty()).then_some(FreeTrash { items, for_space, leftovers }))
+        Ok((leftovers || !items.is_empty()).then_some(FreeTrash { items, for_space: false, leftovers }))
+    }
+}
+
+/// What the leader has chosen to give way, and has yet to purge.
+#[derive(Debug, Default)]
+pub struct Victims {
+    names: BTreeSet<u64>,
+    items: BTreeSet<u64>,
+}
+
+impl Victims {
+    /// Adds an entry.
+    pub fn add(&mut self, entry: Entry) {
+        match entry {
+            Entry::Name(number) => self.names.insert(number),
+            Entry::Item(number) => self.items.insert(number),
+        };
     }
 
-    /// Returns the first items that have the wanted bytes, as far as one step removes them. A larger one comes alone.
-    fn take(&mut self, view: &dyn View, found: impl Iterator<Item = u64>) -> Result<Vec<u64>, StoreError> {
-        let (mut items, mut names) = (Vec::new(), 0);
-        for item in found {
-            let tree = dir_usage::tree(view, item)?;
-            names += tree.inodes + 1;
-            if names > MAX_REMOVED as u64 {
-                if items.is_empty() {
-                    items.push(item);
-                    // What its last step has freed counts, and it is purged to its end.
-                    let counted = std::mem::replace(&mut self.begun, (item, tree.bytes));
-                    if counted.0 == item {
-                        self.wanted_bytes =
-                            self.wanted_bytes.saturating_sub(counted.1.saturating_sub(tree.bytes)).max(1);
-                    }
-                }
-                break;
-            }
-            items.push(item);
-            self.wanted_bytes = self.wanted_bytes.saturating_sub(tree.bytes);
-            if self.wanted_bytes == 0 {
-                break;
-            }
-        }
-        if items.is_empty() {
-            self.wanted_bytes = 0;
-        }
-        Ok(items)
+    /// Whether none is left.
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.items.is_empty()
     }
 
-    /// Returns the bytes in the trash if full disks can purge none of them, and else 0.
-    pub fn lasting_bytes(&mut self, view: &dyn View) -> Result<u64, StoreError> {
-        match find(view, &mut self.expendable, is_expendable)? {
-            Some(items) if items.is_empty() => crate::trash::bytes(view),
-            _ => Ok(0),
+    /// Returns the next step of their purge.
+    pub fn next(&mut self, view: &dyn View) -> Result<Option<mutation::Op>, StoreError> {
+        let meta = records::meta(view)?.unwrap_or_default();
+
+        let numbers =
+            first_left(&mut self.names, |name| Ok(removed_names::by_number(view, name)?.is_some()))?;
+        if let Some(&last) = numbers.last() {
+            // Earlier levels can only drop all names up to a number.
+            let step = match meta.feature_level >= LEVEL_0_5 {
+                true => ExpireRemoved { numbers, ..ExpireRemoved::default() },
+                false => ExpireRemoved { last, is_early: true, ..ExpireRemoved::default() },
+            };
+            return Ok(Some(mutation::Op::ExpireRemoved(step)));
         }
+
+        let is_left = |item| Ok(super::record(view, item)?.is_some_and(|record| gives_way(&meta, &record)));
+        let items = first_left(&mut self.items, is_left)?;
+        let step = FreeTrash { items, for_space: true, leftovers: false };
+        Ok((!step.items.is_empty()).then_some(mutation::Op::FreeTrash(step)))
     }
+}
+
+/// Returns as many numbers as one step takes, and forgets those before them that are gone.
+fn first_left(
+    numbers: &mut BTreeSet<u64>,
+    is_left: impl Fn(u64) -> Result<bool, StoreError>,
+) -> Result<Vec<u64>, StoreError> {
+    let mut left = Vec::new();
+    while left.len() < MAX_ITEMS
+        && let Some(number) = numbers.pop_first()
+    {
+        left.extend(is_left(number)?.then_some(number));
+    }
+
+    numbers.extend(&left);
+    Ok(left)
 }
 
 /// Returns the first items of a kind, and moves `passed` up to them. `None`: there are more records to read first.

@@ -1,0 +1,146 @@
+use std::collections::BTreeSet;
+
+use cairn_proto::fs::Classes;
+use cairn_proto::ladder::FULL_BELOW;
+use cairn_proto::store::Chunk;
+
+use super::shortage::Shortage;
+use super::survey::Survey;
+use super::tally::Counted;
+use super::*;
+use crate::Node;
+use crate::chunk_health::ChunkView;
+use crate::placement::PlacementRequest;
+
+const GIB: u64 = 1 << 30;
+const NONE: StorageClass = StorageClass::NONE;
+const SSD: StorageClass = StorageClass::SSD;
+const HDD: StorageClass = StorageClass::HDD;
+
+/// Returns a full chunk of 1 GiB on these datanodes, of which the trash has `removed_bytes`.
+fn chunk(replicas: &[u32], removed_bytes: u64) -> Counted {
+    let record = Chunk { length: GIB, live_bytes: GIB, replicas: replicas.to_vec(), ..Chunk::default() };
+    let mut counted = Counted::new(&record);
+    counted.removed_bytes = removed_bytes;
+    counted
+}
+
+fn survey_of(chunks: impl IntoIterator<Item = Counted>) -> Survey {
+    let mut survey = Survey::default();
+    (1..).zip(chunks).for_each(|(id, chunk)| survey.add(id, &chunk));
+    survey
+}
+
+fn fill(nodes: &mut Nodes, id: u32, class: StorageClass) {
+    let node = nodes.get_mut(&id).unwrap();
+    match node.classes.iter_mut().find(|space| space.class == class) {
+        Some(space) => (space.available, space.best_room) = (0, 0),
+        None => node.available = FULL_BELOW / 2,
+    }
+}
+
+fn after_write(nodes: &Nodes, replicas: usize, classes: Classes) -> Shortage {
+    let avoid = &BTreeSet::new();
+    let request = PlacementRequest {
+        replicas,
+        classes,
+        min_replicas: 1,
+        is_owed: false,
+        room: 0,
+        host: "",
+        avoid,
+        seed: 0,
+    };
+
+    let mut shortage = Shortage::default();
+    shortage.note_write(nodes, &request, 0);
+    shortage
+}
+
+/// Returns the places in which the trash gives way at once.
+fn giving_way(mut shortage: Shortage, nodes: &Nodes, survey: &Survey) -> Vec<Place> {
+    shortage.next_wave(nodes, nodes, survey, 0).map_or(Vec::new(), |wave| wave.wanted.into_keys().collect())
+}
+
+#[test]
+fn a_chunk_belongs_to_its_strongest_user() {
+    let mut shared = chunk(&[1], GIB);
+    shared.shared_bytes = GIB;
+    let survey = survey_of([chunk(&[1], GIB), chunk(&[1], GIB - 1), shared]);
+
+    let claims = [1, 2, 3].map(|id| survey.claim_on(id, GIB, 0));
+    assert_eq!(claims, [Claim::Trash, Claim::Files, Claim::Snapshots].map(Some));
+    assert_eq!(survey.claim_on(1, 2 * GIB, 0), Some(Claim::Files), "a file was cloned since");
+}
+
+#[test]
+fn only_what_a_purge_would_free_counts_as_free() {
+    let mut cloned = chunk(&[2], GIB);
+    cloned.live_bytes = 2 * GIB;
+    let mut in_snapshot = chunk(&[3], GIB);
+    in_snapshot.shared_bytes = GIB;
+    let survey = survey_of([chunk(&[1], GIB / 2), cloned, in_snapshot, chunk(&[4], 1)]);
+
+    let gains = |departed_bytes| {
+        let mut nodes = Node::live(4);
+        nodes.values_mut().for_each(|node| node.available = 0);
+        survey.add_to(&mut nodes, departed_bytes);
+        Vec::from_iter(nodes.values().map(|node| node.available))
+    };
+    assert_eq!(gains(0), [GIB / 2, 0, 0, 0]);
+    assert_eq!(gains(GIB / 4), [GIB / 4, 0, 0, 0], "a restore may have taken bytes from any datanode");
+}
+
+#[test]
+fn the_trash_gives_way_only_on_a_datanode_that_a_write_cannot_do_without() {
+    let survey = survey_of([chunk(&[1, 2, 3], GIB)]);
+    let mut nodes = Node::live(3);
+    fill(&mut nodes, 1, NONE);
+
+    assert_eq!(giving_way(after_write(&nodes, 2, Classes::default()), &nodes, &survey), []);
+    let places = giving_way(after_write(&nodes, 3, Classes::default()), &nodes, &survey);
+    assert_eq!(places, [Place { node: 1, class: NONE }]);
+
+    let elsewhere = survey_of([chunk(&[2, 3], GIB)]);
+    assert_eq!(giving_way(after_write(&nodes, 3, Classes::default()), &nodes, &elsewhere), []);
+}
+
+#[test]
+fn the_trash_gives_way_on_a_full_class_of_a_datanode_that_has_other_room() {
+    let mut nodes = Node::with_classes(&[&[HDD, SSD]]);
+    fill(&mut nodes, 1, SSD);
+    let on = |class| {
+        let mut counted = chunk(&[1], GIB);
+        counted.replicas[0].class = class;
+        survey_of([counted])
+    };
+    let write_to = |class| after_write(&nodes, 1, Classes::new(class, class));
+
+    assert_eq!(giving_way(write_to(SSD), &nodes, &on(SSD)), [Place { node: 1, class: SSD }]);
+    assert_eq!(giving_way(write_to(SSD), &nodes, &on(HDD)), []);
+    assert_eq!(giving_way(write_to(HDD), &nodes, &on(SSD)), []);
+}
+
+#[test]
+fn a_repair_makes_room_only_where_its_chunk_is_not() {
+    let survey = survey_of([chunk(&[1, 2], GIB)]);
+    let mut nodes = Node::live(2);
+    fill(&mut nodes, 1, NONE);
+    fill(&mut nodes, 2, NONE);
+
+    let mut shortage = Shortage::default();
+    shortage.note_copy(&nodes, &ChunkView { replicas: vec![1], ..ChunkView::default() }, NONE, 0);
+    assert_eq!(giving_way(shortage, &nodes, &survey), [Place { node: 2, class: NONE }]);
+}
+
+#[test]
+fn garbage_goes_before_the_trash_unless_that_takes_too_long() {
+    let survey = survey_of([chunk(&[1], GIB)]);
+    let mut nodes = Node::live(1);
+    fill(&mut nodes, 1, NONE);
+    let without_garbage = Node::live(1);
+
+    let mut shortage = after_write(&nodes, 1, Classes::default());
+    assert!(shortage.next_wave(&nodes, &without_garbage, &survey, 1_000).is_none());
+    assert!(shortage.next_wave(&nodes, &without_garbage, &survey, 20_000).is_some());
+}
