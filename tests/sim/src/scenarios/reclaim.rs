@@ -1,4 +1,4 @@
-//! The invariant of full disks: after N bytes are removed, at least 0.9 N can be written.
+//! The invariant of full disks: after N bytes are removed, at least 0.9 N can be written. That also holds if they go to the trash.
 
 use cairn_engine::{ErrorCode, fs};
 use cairn_host::disk::Disk;
@@ -8,7 +8,7 @@ use cairn_simulated_disk::SimulatedDisk;
 use futures::future::try_join_all;
 
 use super::actor::{Actor, content, new_file};
-use super::trash::keep_new_files;
+use super::trash::{await_repair, keep_new_files};
 use super::{Failure, Outcome, pause};
 use crate::client::{CODING, at, root, snapshots};
 use crate::cluster::stage::Stage;
@@ -34,6 +34,42 @@ pub async fn removed_names_give_way_to_writes(stage: &Stage) -> Outcome {
     let client = fill(stage, 0).await?;
     keep_new_files(&client).await?;
     remove_and_refill(stage, &client, 3, 0).await
+}
+
+pub async fn items_of_the_trash_give_way_to_writes(stage: &Stage) -> Outcome {
+    let client = fill(stage, 0).await?;
+    keep_new_files(&client).await?;
+    for directory in 0..3 {
+        client.discard(&root(), at(&format!("d{directory}"))).await?;
+    }
+
+    refill(stage, 3 * FILES / ROW * FILE_BYTES * 9 / 10, 0).await?;
+    verify(&client, 3).await
+}
+
+pub async fn a_repair_takes_the_space_of_removed_files(stage: &Stage) -> Outcome {
+    repair_after_a_removal(stage).await
+}
+
+pub async fn a_repair_takes_the_space_of_the_trash(stage: &Stage) -> Outcome {
+    keep_new_files(&Actor::new(stage).await?).await?;
+    repair_after_a_removal(stage).await
+}
+
+/// Asks for more replicas of a file than fit, and then removes other files.
+async fn repair_after_a_removal(stage: &Stage) -> Outcome {
+    let writer = Actor::new(stage).await?;
+    writer.write(new_file("thin", 1, 0), SCRIPTED_CHUNK_BYTES).await?;
+    writer.close().await?;
+    let client = fill(stage, 0).await?;
+
+    client.set_replication(&root(), at("thin"), 3).await?;
+    await_repair(&client, |repair| repair.lack_space > 0).await?;
+    remove(&client, ROW / 2).await?;
+    await_repair(&client, |repair| repair.under_replicated == 0).await?;
+
+    client.verify("thin", SCRIPTED_CHUNK_BYTES).await?;
+    verify(&client, ROW / 2).await
 }
 
 pub async fn a_snapshot_pins_no_foreign_garbage(stage: &Stage) -> Outcome {

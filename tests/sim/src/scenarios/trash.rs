@@ -1,6 +1,7 @@
 //! The names that the trash keeps after `unlink` and `rmdir`.
 
 use cairn_engine::{File, fs};
+use cairn_proto::control::SetDatanodeRequest;
 use cairn_proto::trash::{MIN_AGE_SETTING, UNLINKS_SETTING, listed};
 
 use super::actor::{Actor, content, new_file};
@@ -8,11 +9,15 @@ use super::{Outcome, pause};
 use crate::client::{at, root};
 use crate::cluster::stage::Stage;
 use crate::invariants::garbage::replicas_on;
+use crate::machine::now;
+use crate::network::machine_at;
 use crate::nodes::namenode::{COMPACT_AFTER_MS, GRACE_MS};
 
 /// Size of each file, in bytes.
 const SIZE: u64 = 200;
 const SECOND_NS: i64 = 1_000_000_000;
+/// Time in which repair has to get to an expected state.
+const REPAIR_TIMEOUT_NS: u64 = 90_000_000_000;
 
 pub async fn a_removed_tree_is_restored_after_a_power_failure(stage: &Stage) -> Outcome {
     let holder = Actor::delegating(stage).await?;
@@ -76,6 +81,62 @@ pub async fn expired_names_free_their_chunks(stage: &Stage) -> Outcome {
     }
     ensure!(client.list_removed(&root(), b"/").await?.is_empty(), "a name has outlived its content");
     Ok(())
+}
+
+pub async fn the_trash_holds_up_no_decommissioning(stage: &Stage) -> Outcome {
+    let client = remove_one_of_two_files(stage, 3, 2).await?;
+    let node = client.status().await?.datanodes[0].node;
+
+    // Two datanodes cannot hold the three replicas of the removed file.
+    let state = fs::AdminState::Decommissioning.into();
+    client.set_datanode(SetDatanodeRequest { node, state, force: true, ..Default::default() }).await?;
+    while !client.status().await?.datanodes.iter().any(|found| found.node == node && found.vacant) {
+        pause(500).await;
+    }
+    client.verify("live", SIZE).await.map(drop)
+}
+
+pub async fn the_loss_of_a_removed_file_raises_no_alarm(stage: &Stage) -> Outcome {
+    let client = remove_one_of_two_files(stage, 1, 3).await?;
+    let chunk = client.layout(&root(), at("live"), false, 0, SIZE).await?.chunks[0].chunk;
+    let mut others = replicas_on(&stage.disks).into_iter().filter(|(id, _)| *id < chunk);
+    let address = others.find_map(|(_, replicas)| replicas.first().copied().filter(|_| replicas.len() == 1));
+    let holder = address.and_then(machine_at).expect("the removed file has a replica");
+
+    stage.kill(&[holder]).await;
+    await_repair(&client, |repair| repair.under_replicated > 0).await?;
+    await_repair(&client, |repair| repair.missing == 0).await?;
+
+    // The file is as lost as before once it is back.
+    restore(&client, "/removed").await?;
+    await_repair(&client, |repair| repair.missing == 1).await
+}
+
+/// Writes the files `removed` and `live` with these replication factors, and moves the first to the trash.
+async fn remove_one_of_two_files(stage: &Stage, removed: u32, live: u32) -> Outcome<Actor> {
+    for (name, replication) in [("removed", removed), ("live", live)] {
+        let writer = Actor::new(stage).await?;
+        writer.write(new_file(name, replication, 0), SIZE).await?;
+        writer.close().await?;
+    }
+
+    let client = Actor::new(stage).await?;
+    keep_new_files(&client).await?;
+    client.unlink(&root(), at("removed")).await?;
+    Ok(client)
+}
+
+/// Waits until the leader has counted all chunks, and the counts are as wanted.
+pub(super) async fn await_repair(client: &Actor, is_reached: fn(&fs::RepairInfo) -> bool) -> Outcome {
+    let deadline = now() + REPAIR_TIMEOUT_NS;
+    loop {
+        let repair = client.status().await?.repair.unwrap_or_default();
+        if !repair.counting && is_reached(&repair) {
+            return Ok(());
+        }
+        ensure!(now() < deadline, "repair stays at {repair:?}");
+        pause(500).await;
+    }
 }
 
 /// Has the trash keep files of any age.
