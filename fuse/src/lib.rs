@@ -16,6 +16,7 @@ mod device;
 mod directory;
 mod directory_passes;
 mod export_handles;
+mod file_server;
 mod groups;
 mod handles;
 mod housekeeping;

@@ -15,6 +15,7 @@ use crate::handles::{DirectoryHandle, FileHandle};
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::{Event, RootLock};
 use crate::mount_state::{MountState, child, node};
+use crate::programs::Program;
 use crate::succession::entries::{LOSS, LossEntry};
 use crate::succession::ledger::Ledger;
 
@@ -145,7 +146,13 @@ impl MountState {
     }
 
     /// Fails if descriptors would get a size from before a loss: the kernel would end their reads there without asking.
-    pub(crate) async fn check_stat(&self, inode: u64) -> Result<()> {
+    pub(crate) async fn check_stat(&self, caller: Caller, inode: u64) -> Result<()> {
+        // A file server needs the attributes to list the directory, and to close or remove the file. Its client learns of the
+        // loss from its next write, sync or close.
+        if !self.cluster.has_losses() || self.is_file_server(Program::of(caller)) {
+            return Ok(());
+        }
+
         self.check_loss(inode, Call::Access).await?;
         let has_revoked = || self.handles_of(inode).iter().any(|handle| handle.entry.get().is_revoked);
         judge(self.cluster.loss_of(UNKNOWN_FILES), Call::Access, has_revoked).map(drop)

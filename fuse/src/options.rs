@@ -56,6 +56,8 @@ pub struct MountOptions {
     pub snapshot_times: bool,
     /// Adapt modes and lookups to NFS-Ganesha, which exports this mount.
     pub ganesha: bool,
+    /// Whether a file server uses this mount, if that was stated. See [`MountOptions::is_for_file_server`].
+    pub file_server: Option<bool>,
     /// Owner, group and permissions to show for all files.
     pub attr_override: AttrOverride,
     /// Longest time for which the kernel may cache attributes. Up to a second, and with leases, it has them only while
@@ -93,6 +95,7 @@ impl MountOptions {
             short_circuit: true,
             snapshot_times: false,
             ganesha: false,
+            file_server: None,
             attr_override: AttrOverride::default(),
             attr_ttl: Duration::from_secs(1),
             entry_ttl: Duration::from_secs(1),
@@ -107,5 +110,11 @@ impl MountOptions {
     pub fn delegates(&self) -> bool {
         let at_once = self.sync || self.dirsync;
         self.delegate && self.default_permissions && !self.read_only && !at_once
+    }
+
+    /// Whether the mount's programs are file servers, which act for many clients. Unless that is stated, the options for
+    /// NFS-Ganesha and Samba imply it: the mounts of `cairn share` have only those.
+    pub fn is_for_file_server(&self) -> bool {
+        self.file_server.unwrap_or(self.ganesha || self.snapshot_times)
     }
 }

@@ -27,6 +27,7 @@ mod erasure_coding;
 mod events;
 mod explorer;
 mod faulty_disk;
+mod file_servers;
 mod fill_and_empty;
 mod fsck;
 mod full_disks;

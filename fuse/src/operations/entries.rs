@@ -125,10 +125,8 @@ impl MountState {
     /// Removes a name of anything but a directory.
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let lost = self.lost_inode_at(child(name)?).await;
-        let removed = self
-            .cluster
-            .unlink_for(&self.cred(caller), child(name)?, remover::of(caller, &self.options))
-            .await;
+        let removed =
+            self.cluster.unlink_for(&self.cred(caller), child(name)?, remover::of(caller, self)).await;
         self.note_indirect_change();
         if removed.is_ok() {
             self.cache.dentries.moved(name, None);
@@ -142,7 +140,7 @@ impl MountState {
     pub(crate) async fn rmdir(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let lost = self.lost_inode_at(child(name)?).await;
         let (cred, at) = (self.cred(caller), child(name)?);
-        let remover = remover::of(caller, &self.options);
+        let remover = remover::of(caller, self);
         let rmdir = || self.cluster.rmdir_for(&cred, at.clone(), remover);
         let removed = self.cluster.despite_drafts(&cred, &at, rmdir).await;
         self.note_indirect_change();

@@ -1,4 +1,4 @@
-//! The option `ganesha`: two adaptations to NFS-Ganesha.
+//! The option `ganesha`: adaptations to NFS-Ganesha.
 //!
 //! # Modes
 //!

@@ -14,6 +14,7 @@ use crate::device::reply::Entry;
 use crate::kernel_cache::dentries::{Dentry, MAX_DEPTH, Name};
 use crate::kernel_cache::{Event, Inode};
 use crate::mount_state::{MountState, child};
+use crate::programs::Program;
 
 /// Time within which a request is noted that the kernel has sent about as early as a lookup.
 const REQUEST_DELAY: Duration = Duration::from_millis(10);
@@ -113,7 +114,8 @@ impl MountState {
     /// Returns the node for an inode that was found under a name. It is a new alias if the inode has just lost a name
     /// that the caller may have got.
     async fn node_for(&self, caller: Caller, (parent, name): Name<'_>, attr: &Attr) -> Result<Node> {
-        if self.is_open_with_loss(attr.inode) {
+        // For a file server, another node would be another file handle.
+        if self.is_open_with_loss(attr.inode) && !self.is_file_server(Program::of(caller)) {
             // The older size must not reach the node of the open descriptors: `sendfile` would end there without asking.
             return Ok(self.cache.new_alias(attr.inode));
         }

@@ -148,7 +148,12 @@ impl MountState {
         let asked = Instant::now();
         let file = self.cluster.open_handle(inode).await?;
         // After the descriptor exists, which notices later losses itself.
-        let ended = self.check_loss(inode, wanted.call()).await?;
+        let ended = match self.check_loss(inode, wanted.call()).await {
+            Err(_) if self.options.ganesha && !wanted.writable && !wanted.truncate => {
+                return Ok(self.opened_for_stat(caller, file, flags));
+            }
+            checked => checked?,
+        };
         let attr = file.attr();
         self.check_path(caller, file_node, Some(&attr)).await?;
         self.require(caller, inode, access_of(flags)).await?;
@@ -186,6 +191,17 @@ impl MountState {
             opened.flags &= !KEEP_CACHE;
         }
         Ok(opened)
+    }
+
+    /// Returns a descriptor of a file with lost writes that is good only for `fstat`, for which Ganesha opens a file.
+    fn opened_for_stat(&self, caller: Caller, file: Handle, flags: i32) -> Opened {
+        // Around the pages, so that each read comes here and fails, also one at the end of the file.
+        let opened = self.opened(caller, file, flags | libc::O_DIRECT, None);
+        if let Some(handle) = self.files.get(opened.handle) {
+            // Its file may have no loss of its own, if it is not known which files have one.
+            handle.entry.update(|entry| entry.is_revoked = true);
+        }
+        opened
     }
 
     /// Returns on which condition an open keeps the kernel's pages.

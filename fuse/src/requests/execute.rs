@@ -23,7 +23,7 @@ use crate::locks::LockOwner;
 use crate::losses::ACCEPT_LOSS;
 use crate::mount_state::MountState;
 use crate::operations::locks::LockRequest;
-use crate::operations::locks::fence::Origin;
+use crate::operations::locks::fence::{Origin, Requester};
 use crate::operations::lookup::Found;
 use crate::programs::Program;
 
@@ -93,6 +93,16 @@ fn gap_of_change(mount: &MountState, inode: u64, operation: &Operation) -> Optio
         _ => return None,
     };
     Some(mount.cache.get(inode, |it| it.size.least)..end)
+}
+
+/// Returns the handle through which an operation changes a file.
+fn changed_handle(operation: &Operation) -> Option<u64> {
+    use Operation::*;
+    match *operation {
+        SetAttr { handle, .. } => handle,
+        Write { handle, .. } | Fallocate { handle, .. } | CopyRange { to: (handle, _), .. } => Some(handle),
+        _ => None,
+    }
 }
 
 fn adds_name(operation: &Operation) -> bool {
@@ -167,8 +177,9 @@ pub(super) async fn execute(
         _ => None,
     };
     let is_call = !matches!(&operation, Operation::Write { write, .. } if write.from_cache);
+    let requester = Requester { caller: header.caller, handle: changed_handle(&operation) };
     let _change = (is_call && is_unrepeatable(&operation))
-        .then(|| mount.locks.fence.begin_change(header.number(), header.caller));
+        .then(|| mount.locks.fence.begin_change(header.number(), requester));
     let gap = gap_of_change(mount, header.node.inode(), &operation);
     check_change(mount, header.caller, &operation)
         .await
@@ -269,7 +280,7 @@ async fn reply(
             // The kernel would end reads at an older size without asking. `fstat` names no handle.
             match handle.and_then(|handle| mount.files.get(handle)) {
                 Some(handle) => handle.check_usable()?,
-                None => mount.check_stat(inode).await?,
+                None => mount.check_stat(caller, inode).await?,
             }
             if mount.options.ganesha && handle.is_none() {
                 Reply::Attr(Box::pin(mount.with_acl_in_mode(caller, inode, stat)).await?, ttl)

@@ -128,6 +128,7 @@ pub fn served(options: &MountOptions) -> String {
         options.idmap.then(|| "idmap".into()),
         options.snapshot_times.then(|| "snapshot_times".into()),
         options.ganesha.then(|| "ganesha".into()),
+        options.file_server.and_then(|holds| word("file_server", holds)),
         word("shortcircuit", options.short_circuit),
         named("uid", attrs.uid.map(|uid| uid.to_string())),
         named("gid", attrs.gid.map(|gid| gid.to_string())),
@@ -166,6 +167,7 @@ fn flag(option: &str, options: &mut MountOptions) -> bool {
         "idmap" | "noidmap" => options.idmap = is_on,
         "snapshot_times" | "nosnapshot_times" => options.snapshot_times = is_on,
         "ganesha" | "noganesha" => options.ganesha = is_on,
+        "file_server" | "nofile_server" => options.file_server = Some(is_on),
         "shortcircuit" | "noshortcircuit" => options.short_circuit = is_on,
         _ => return false,
     }

@@ -86,6 +86,7 @@ fn unsupported(now: &MountOptions, wanted: &MountOptions) -> Vec<&'static str> {
         ("idmap", now.idmap != wanted.idmap),
         ("snapshot_times", now.snapshot_times != wanted.snapshot_times),
         ("ganesha", now.ganesha != wanted.ganesha),
+        ("file_server", wanted.file_server.is_some_and(|wanted| wanted != now.is_for_file_server())),
         ("shortcircuit", now.short_circuit != wanted.short_circuit),
         ("uid", now.attr_override.uid != wanted.attr_override.uid),
         ("gid", now.attr_override.gid != wanted.attr_override.gid),

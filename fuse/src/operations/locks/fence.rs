@@ -1,7 +1,7 @@
 //! A program that has lost an exclusive lock must not undo the work of the next holder.
 //!
 //! The lock may stand for other files ([`super::coherence`]). So the mount refuses all changes by that program until the lock's
-//! handle is closed. Other programs go on.
+//! handle is closed. Other programs go on. Of a [file server](crate::file_server), only the changes through that handle are refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,16 @@ use crate::programs::Program;
 pub(crate) struct Fence {
     /// The open handles that have lost an exclusive lock, with the programs that held it.
     lost: Mutex<BTreeMap<u64, BTreeSet<Program>>>,
-    /// The callers of the changes under way, by request.
-    callers: Mutex<BTreeMap<u64, Caller>>,
+    /// The changes under way, by request.
+    changes: Mutex<BTreeMap<u64, Requester>>,
+}
+
+/// Who has requested a change.
+#[derive(Clone, Copy)]
+pub(crate) struct Requester {
+    pub caller: Caller,
+    /// The handle through which it goes, if any.
+    pub handle: Option<u64>,
 }
 
 /// Where a change comes from.
@@ -35,7 +43,7 @@ pub(crate) struct PendingChange<'a>(&'a Fence, u64);
 
 impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
-        self.0.callers.lock().remove(&self.1);
+        self.0.changes.lock().remove(&self.1);
     }
 }
 
@@ -44,9 +52,9 @@ impl Fence {
         self.lost.lock().entry(handle).or_default().insert(program);
     }
 
-    /// Records the caller for [`MountState::check_fence_of_request`].
-    pub(crate) fn begin_change(&self, request: u64, caller: Caller) -> PendingChange<'_> {
-        self.callers.lock().insert(request, caller);
+    /// Records the requester for [`MountState::check_fence_of_request`].
+    pub(crate) fn begin_change(&self, request: u64, requester: Requester) -> PendingChange<'_> {
+        self.changes.lock().insert(request, requester);
         PendingChange(self, request)
     }
 }
@@ -72,9 +80,16 @@ impl MountState {
 
     /// As [`MountState::check_fence_now`], for the request that the calling task executes.
     pub(crate) fn check_fence_of_request(&self) -> Result<()> {
-        let caller =
-            Request::current().and_then(|request| self.locks.fence.callers.lock().get(&request).copied());
-        caller.map_or(Ok(()), |caller| self.check_fence_now(Origin::Call(caller)))
+        let fence = &self.locks.fence;
+        let requester = Request::current().and_then(|request| fence.changes.lock().get(&request).copied());
+        let Some(Requester { caller, handle }) = requester else { return Ok(()) };
+        self.check_fence_now(Origin::Call(caller))?;
+
+        // The handle was checked when the request began, but a truncation may have waited through the outage since.
+        match handle {
+            Some(handle) if fence.lost.lock().contains_key(&handle) => Err(super::lost()),
+            _ => Ok(()),
+        }
     }
 
     /// As [`MountState::check_fence`], for an expiry that the client knows of.
@@ -89,10 +104,12 @@ impl MountState {
             return Ok(());
         }
 
-        let authors = match origin {
+        let mut authors: BTreeSet<Program> = match origin {
             Origin::Call(caller) => [Program::of(caller)].into(),
             Origin::Pages(inode) => self.programs.lock().users_of(inode),
         };
+        authors.retain(|&author| !self.is_file_server(author));
+
         let applies = |handle: u64| matches!(origin, Origin::Pages(_)) || self.files.get(handle).is_some();
         if self
             .locks
@@ -123,11 +140,13 @@ impl MountState {
             lost.entry(number).or_default().extend(&programs);
             drop(lost);
             handle.entry.update(|entry| entry.has_lost_exclusive_lock = true);
-            tracing::error!(
-                inode = handle.file.inode(),
-                ?programs,
-                "the changes of a program are refused: it has lost an exclusive lock; restart it"
-            );
+            if !programs.iter().any(|&program| self.is_file_server(program)) {
+                tracing::error!(
+                    inode = handle.file.inode(),
+                    ?programs,
+                    "the changes of a program are refused: it has lost an exclusive lock; restart it"
+                );
+            }
         }
     }
 

@@ -35,11 +35,15 @@ impl MountState {
             handle.entry.update(|entry| entry.has_lost_locks = true);
         }
 
+        // The other files of a file server are those of all its clients.
+        let is_for_client = self.locks.programs_of(owner).into_iter().any(|it| self.is_file_server(it));
+        let covers_others = is_exclusive && !is_for_client;
+
         // Other files are written under an exclusive lock only. One that is closed may be anybody's.
-        let covered = if is_exclusive { self.covered_files(owner) } else { [owner.inode].into() };
+        let covered = if covers_others { self.covered_files(owner) } else { [owner.inode].into() };
         let coverage = |inode| match covered.contains(&inode) {
             true => Coverage::Covered,
-            false if is_exclusive && !self.is_open(inode) => Coverage::Unknown,
+            false if covers_others && !self.is_open(inode) => Coverage::Unknown,
             false => Coverage::NotCovered,
         };
         self.cluster.revoke_writes(coverage, &lost());
