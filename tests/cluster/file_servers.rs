@@ -1,10 +1,39 @@
 //! The mounts of file servers. The test makes the system calls that NFS-Ganesha and Samba make.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+use std::process::Command;
 
+use crate::prerequisites::is_installed;
 use crate::succession::{assert_eio, assert_fails_for_good};
 use crate::two_mounts::{TwoMounts, open};
+
+/// A user that every machine has, and who is not in the group of the test.
+const NOBODY: u32 = 65_534;
+/// A user that no machine has.
+const STRANGER: u32 = 61_001;
+
+fn setfacl(path: &Path, arguments: &[&str]) {
+    assert!(Command::new("setfacl").args(arguments).arg(path).status().unwrap().success());
+}
+
+fn chmod(path: &Path, mode: u32) -> std::io::Result<()> {
+    fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().mode() & 0o7777
+}
+
+/// Returns the mounts of a cluster whose directory `team` follows the manual's recipe. The second is Ganesha's.
+fn with_team() -> Option<TwoMounts> {
+    let mounts = is_installed("setfacl").then(|| TwoMounts::up_with("60", "nodelegate,ganesha"))??;
+    let team = mounts.first.join("team");
+    fs::create_dir(&team).and_then(|()| chmod(&team, 0o2770)).unwrap();
+    setfacl(&team, &["-d", "-m", "g::rwx,o::-"]);
+    Some(mounts)
+}
 
 /// Has the first mount take `lock` from the second, on which `write` has left uncommitted bytes.
 fn take_lock_during_outage(mounts: &TwoMounts, lock: &File, write: impl FnOnce() -> std::io::Result<()>) {
@@ -69,4 +98,33 @@ fn ganesha_can_open_a_file_with_lost_writes_for_its_attributes_and_remove_it() {
     fs::remove_file(&path).unwrap();
     fs::write(&path, "again").unwrap();
     assert_eq!(mounts.cluster.ok(&["cat", "/book"]), "again");
+}
+
+#[test]
+fn through_ganesha_a_team_keeps_its_rights_and_nobody_gains_any() {
+    let Some(mounts) = with_team() else { return };
+    let (stored, shown) = (mounts.first.join("team"), mounts.second.join("team"));
+    let modes = |name| [mode(&stored.join(name)), mode(&shown.join(name))];
+
+    // The client has applied its umask.
+    for (name, mode) in [("notes", 0o644), ("secret", 0o600)] {
+        File::options().write(true).create_new(true).mode(mode).open(shown.join(name)).unwrap();
+    }
+    DirBuilder::new().mode(0o755).create(shown.join("drafts")).unwrap();
+    assert_eq!(["notes", "secret", "drafts"].map(modes), [[0o660; 2], [0o600; 2], [0o2770; 2]]);
+
+    // A guest counts as a member unless this machine knows better.
+    setfacl(&stored.join("notes"), &["-m", &format!("u:{NOBODY}:r")]);
+    assert_eq!(modes("notes"), [0o660, 0o660]);
+    setfacl(&stored.join("notes"), &["-m", &format!("u:{STRANGER}:r")]);
+    assert_eq!(modes("notes"), [0o660, 0o640]);
+
+    chmod(&shown.join("notes"), 0o740).unwrap();
+    assert_eq!(modes("notes"), [0o760, 0o740]);
+    chmod(&shown.join("notes"), 0o600).unwrap();
+    assert_eq!(modes("notes"), [0o600, 0o600]);
+
+    setfacl(&stored.join("drafts"), &["-m", &format!("u:{NOBODY}:-")]);
+    assert_eq!(chmod(&shown.join("drafts"), 0o2700).unwrap_err().raw_os_error(), Some(libc::EPERM));
+    assert_eq!(modes("drafts"), [0o2770, 0o2700]);
 }

@@ -245,6 +245,9 @@ impl MountState {
         if change.size.is_some_and(|size| size > MAX_FILE_SIZE) {
             return Err(ErrorCode::FileTooBig.into());
         }
+        if let Some(mode) = change.mode.filter(|_| self.options.ganesha) {
+            change.mode = Some(Box::pin(self.mode_after_chmod(caller, inode, mode)).await?);
+        }
         let asked = Instant::now();
         let cred = self.cred(caller);
         let resized = change.size.is_some();

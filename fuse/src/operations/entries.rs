@@ -27,6 +27,7 @@ impl MountState {
 
     /// Makes a directory.
     pub(crate) async fn mkdir(&self, caller: Caller, name: Name<'_>, mode: NewMode) -> Result<Entry> {
+        let mode = self.mode_of_new(caller, name.0.inode(), mode).await?;
         let request = Mkdir {
             at: Some(child(name)?),
             mode: mode.bits & 0o7777,
@@ -49,6 +50,7 @@ impl MountState {
     ) -> Result<Entry> {
         let kind = kind_of_mode(mode.bits)
             .ok_or_else(|| ErrorCode::Invalid.because(format!("mode {:o}", mode.bits)))?;
+        let mode = self.mode_of_new(caller, name.0.inode(), mode).await?;
         let request = Mknod {
             at: Some(child(name)?),
             kind: kind.into(),

@@ -305,6 +305,7 @@ impl MountState {
         unprivileged: bool,
     ) -> Result<(Entry, Opened)> {
         self.check_path(caller, name.0, None).await?;
+        let mode = self.mode_of_new(caller, name.0.inode(), mode).await?;
         let wanted = OpenFlags::from(flags);
         let asked = Instant::now();
         let at = child(name)?;

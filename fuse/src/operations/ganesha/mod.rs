@@ -1,0 +1,98 @@
+//! The option `ganesha`: adaptations to NFS-Ganesha.
+//!
+//! # Modes
+//!
+//! Ganesha opens files as root, and checks its users against the mode alone. The group bits of a file with an access
+//! control list are its mask, and no bit shows an entry that denies, so it would permit more than the list does. Hence
+//! `stat` shows for the group and for the others only what the list gives to everybody who may be among them. The kernel
+//! caches no attributes of these files ([`crate::kernel_cache`]), so each `stat` comes here. Clients write that mode
+//! back, so a `chmod` has to keep what they were not shown.
+//!
+//! Ganesha does not offer the attribute `mode_umask`, so its clients apply their umask also below a default list.
+//!
+//! # Listings
+//!
+//! Ganesha looks up each name that it lists, and fails the listing with the error of a lookup. The client's C library takes
+//! `ENOENT` for the end of the directory, so one concurrent removal would silently hide the other entries. Hence that
+//! lookup fails with `EAGAIN`, for which the client repeats its request.
+
+use bytes::Bytes;
+use cairn_proto::acl::{ACCESS, Acl, DEFAULT};
+use cairn_proto::{ErrorCode, Result};
+
+use self::modes::{Modes, Parent};
+use crate::attr::file_attr;
+use crate::credentials::{Caller, ROOT};
+use crate::device::reply::Stat;
+use crate::device::request::NewMode;
+use crate::mount_state::{MountState, node};
+
+mod members;
+mod modes;
+
+impl MountState {
+    /// Returns `stat` with a mode that permits no more than the inode's access control list.
+    pub(crate) async fn with_acl_in_mode(&self, caller: Caller, inode: u64, stat: Stat) -> Result<Stat> {
+        let Some(list) = self.acl(caller, inode, ACCESS).await? else { return Ok(stat) };
+
+        let mut outsiders = Vec::new();
+        for guest in modes::guests(&list) {
+            if members::is_outsider(guest, stat.gid).await {
+                outsiders.push(guest);
+            }
+        }
+        Ok(Stat { mode: modes::narrowed(stat.mode, stat.uid, &list, &outsiders), ..stat })
+    }
+
+    /// Returns the mode to store for a `chmod` by a client that has seen [`MountState::with_acl_in_mode`].
+    pub(crate) async fn mode_after_chmod(&self, caller: Caller, inode: u64, requested: u32) -> Result<u32> {
+        if self.cache.get(inode, |it| it.attributes.has_no_acl()) {
+            return Ok(requested);
+        }
+
+        let stat = file_attr(&self.cluster.stat(&ROOT, node(inode), false).await?);
+        let shown = self.with_acl_in_mode(caller, inode, stat).await?.mode;
+        Modes { stored: stat.mode, shown }.after_chmod(requested).ok_or_else(|| {
+            ErrorCode::NotPermitted.because(
+                "chmod refused: the access control list has permissions that NFS cannot show; change them on a mount",
+            )
+        })
+    }
+
+    /// Returns the mode for a new inode in a directory.
+    pub(crate) async fn mode_of_new(&self, caller: Caller, directory: u64, mode: NewMode) -> Result<NewMode> {
+        if !self.options.ganesha || !modes::lacks_group_write(mode.bits) {
+            return Ok(mode);
+        }
+
+        // Boxed, so that other requests need less memory.
+        let parent = Box::pin(self.parent_with_default(caller, directory)).await?;
+        Ok(parent.map_or(mode, |parent| NewMode { bits: parent.mode_of_new(mode.bits), ..mode }))
+    }
+
+    async fn parent_with_default(&self, caller: Caller, directory: u64) -> Result<Option<Parent>> {
+        let Some(default) = self.acl(caller, directory, DEFAULT).await? else { return Ok(None) };
+        let mode = self.cluster.stat(&ROOT, node(directory), false).await?.mode;
+        Ok(Some(Parent { mode, access: self.acl(caller, directory, ACCESS).await?, default }))
+    }
+
+    async fn acl(&self, caller: Caller, inode: u64, name: &'static [u8]) -> Result<Option<Acl>> {
+        match self.getxattr(caller, inode, Bytes::from_static(name)).await {
+            Err(error) if error.code == ErrorCode::NoAttribute => Ok(None),
+            value => Acl::decode(&value?),
+        }
+    }
+
+    /// Whether the calling thread has the directory open, with this name on the current page.
+    pub(crate) async fn is_listing(&self, caller: Caller, directory: u64, name: &[u8]) -> bool {
+        for handle in self.directories.open.all() {
+            if handle.opened == Some((caller.pid, directory)) {
+                let stream = handle.stream.lock().await;
+                if stream.entries(0).any(|(_, entry)| entry.name == name) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}
