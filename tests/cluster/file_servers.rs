@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::prerequisites::is_installed;
+use crate::read_ahead::total;
 use crate::succession::{assert_eio, assert_fails_for_good};
 use crate::two_mounts::{TwoMounts, open};
 
@@ -127,4 +128,27 @@ fn through_ganesha_a_team_keeps_its_rights_and_nobody_gains_any() {
     setfacl(&stored.join("drafts"), &["-m", &format!("u:{NOBODY}:-")]);
     assert_eq!(chmod(&shown.join("drafts"), 0o2700).unwrap_err().raw_os_error(), Some(libc::EPERM));
     assert_eq!(modes("drafts"), [0o2770, 0o2700]);
+}
+
+#[test]
+fn ganesha_lists_a_directory_with_a_default_list_without_a_query_for_each_name() {
+    const FILES: usize = 200;
+    let Some(mounts) = with_team() else { return };
+    let (stored, shown) = (mounts.first.join("team"), mounts.second.join("team"));
+    for number in 0..FILES {
+        if number == FILES / 2 {
+            // From here on, each file has a list of its own.
+            setfacl(&stored, &["-d", "-m", &format!("u:{NOBODY}:r")]);
+        }
+        File::create(stored.join(number.to_string())).unwrap();
+    }
+
+    // A lease lapses whenever the machine is busy, so one cheap listing is the proof.
+    let queries = || total(&mounts.cluster, &["cairn_namenode_query_duration_seconds_count"]);
+    mounts.wait_for("a listing with few queries", || {
+        let before = queries();
+        let modes = fs::read_dir(&shown).unwrap().map(|entry| mode(&entry.unwrap().path()));
+        assert_eq!(Vec::from_iter(modes), [0o660; FILES]);
+        queries() - before < FILES / 4
+    });
 }

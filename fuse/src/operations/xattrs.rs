@@ -29,9 +29,9 @@ const SETGID: u32 = 0o2000;
 const MAX_ACLS: usize = 4096;
 
 /// The access control lists of directories, each with the version that it belongs to. The kernel drops a list whenever
-/// it gets attributes, and needs it for each path through the directory.
+/// it gets attributes, and needs it for each path through the directory. `None`: it has only a default list.
 #[derive(Default)]
-pub(crate) struct DirectoryAcls(Mutex<HashMap<u64, (u64, Bytes)>>);
+pub(crate) struct DirectoryAcls(Mutex<HashMap<u64, (u64, Option<Bytes>)>>);
 
 impl MountState {
     /// Returns the value of one attribute.
@@ -55,7 +55,7 @@ impl MountState {
             };
         }
         if name == ACCESS_LIST && self.cache.attr_ttl.is_exact() {
-            return self.access_list(inode).await;
+            return self.access_list(inode).await?.ok_or_else(|| ErrorCode::NoAttribute.into());
         }
         let value = self.cluster.get_xattr(&self.cred(caller), node(inode), name.clone()).await;
         // Like the mode, the access list stays readable: the kernel needs it to let anybody accept the loss.
@@ -69,7 +69,7 @@ impl MountState {
         value
     }
 
-    async fn access_list(&self, inode: u64) -> Result<Bytes> {
+    async fn access_list(&self, inode: u64) -> Result<Option<Bytes>> {
         let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
         // Changes of a delegated directory make no new version here.
         let is_kept = attr.kind() == FileKind::Directory && !attr.delegated;
@@ -77,13 +77,17 @@ impl MountState {
         if let Some((_, list)) = known.filter(|(version, _)| is_kept && *version == attr.version) {
             return Ok(list);
         }
-        let list = self.cluster.get_xattr(&ROOT, node(inode), Bytes::from_static(ACCESS_LIST)).await?;
+
+        let list = match self.cluster.get_xattr(&ROOT, node(inode), Bytes::from_static(ACCESS_LIST)).await {
+            Err(error) if error.code == ErrorCode::NoAttribute => None,
+            list => Some(list?),
+        };
         if is_kept {
             let mut lists = self.directories.acls.0.lock();
             if lists.len() >= MAX_ACLS {
                 lists.clear();
             }
-            lists.insert(inode, (attr.version, Bytes::copy_from_slice(&list)));
+            lists.insert(inode, (attr.version, list.as_deref().map(Bytes::copy_from_slice)));
         }
         Ok(list)
     }
