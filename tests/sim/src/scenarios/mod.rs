@@ -74,6 +74,7 @@ pub const ALL: &[Scenario] = scenarios![
     mounts::a_mount_gets_errors_after_the_end_of_its_session,
     mounts::a_cut_off_mount_loses_only_the_names_in_a_changed_directory,
     mounts::a_cut_off_mount_loses_only_what_a_taken_lock_covers,
+    mounts::a_file_server_truncates_nothing_under_a_lock_that_is_taken_meanwhile,
     mounts::the_first_mount_back_takes_no_lock_from_the_others,
     mounts::a_commit_that_has_timed_out_is_applied_once,
     leaders::a_leader_answers_no_read_after_its_lease,

@@ -36,7 +36,9 @@ use self::process::Process;
 use self::program::{Flags, Program};
 pub use self::revocations::{
     a_commit_that_has_timed_out_is_applied_once, a_cut_off_mount_loses_only_the_names_in_a_changed_directory,
-    a_cut_off_mount_loses_only_what_a_taken_lock_covers, the_first_mount_back_takes_no_lock_from_the_others,
+    a_cut_off_mount_loses_only_what_a_taken_lock_covers,
+    a_file_server_truncates_nothing_under_a_lock_that_is_taken_meanwhile,
+    the_first_mount_back_takes_no_lock_from_the_others,
 };
 use super::actor::Actor;
 use super::{Outcome, pause};

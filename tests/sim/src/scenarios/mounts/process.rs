@@ -27,6 +27,8 @@ const NOTIFY_STORE: i32 = 4;
 const NOTIFY_RESEND: i32 = 7;
 /// Longer than any random fault, so that no call fails and takes effect later.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
+/// The name of the mount that has the option `file_server`.
+pub const FILE_SERVER: &str = "server";
 
 /// One process of a mount.
 pub struct Process {
@@ -173,7 +175,9 @@ impl Process {
 
     async fn run(self: Arc<Self>, config: Config) -> Outcome {
         libc_override::advance_monotonic(now());
-        let (device, options) = (Device(self.clone()), MountOptions::new(self.name));
+        let options =
+            MountOptions { file_server: Some(self.name == FILE_SERVER), ..MountOptions::new(self.name) };
+        let device = Device(self.clone());
         let ledger = self.life.lock().ledger.as_ref().map(File::try_clone).transpose()?;
         let mount = if let Some(ledger) = ledger {
             let (inheritance, cluster) = (Inheritance::new(device, ledger)?, Cluster::connect(config).await?);

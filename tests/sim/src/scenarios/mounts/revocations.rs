@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::calls::Fd;
 use super::kernel::{Linux, Sys};
-use super::process::{Process, TIMEOUT};
+use super::process::{FILE_SERVER, Process, TIMEOUT};
 use super::{EXPIRY_MS, must, put};
 use crate::client::{at, root};
 use crate::cluster::stage::Stage;
@@ -241,6 +241,34 @@ pub async fn the_first_mount_back_takes_no_lock_from_the_others(stage: &Stage) -
     ensure!(waiting.try_recv().is_err(), "the standby has got the lock");
     must(&holder, async move |_| fd.write(0, b"OWN").await.and(fd.lock(libc::F_UNLCK).await)).await?;
     ensure!(waiting.await?.is_ok(), "the standby does not get the released lock");
+    Ok(())
+}
+
+pub async fn a_file_server_truncates_nothing_under_a_lock_that_is_taken_meanwhile(stage: &Stage) -> Outcome {
+    let server = Process::mount_with(stage, FILE_SERVER, |config| config.delegate = false).await;
+    let other = Process::mount(stage, "b").await;
+    let lock = async |linux: Arc<Linux>| {
+        let fd = linux.open("book", libc::O_RDWR).await?;
+        fd.lock(libc::F_WRLCK).await.map(|()| fd)
+    };
+    must(&server, |linux| put(linux, "book", libc::O_CREAT, b"old")).await?;
+    let fd = must(&server, lock).await?;
+
+    // The lease is still good when the calls begin.
+    stage.separate(server.place, &stage.servers());
+    let truncated = server.linux.spawn(async move |_| (fd.truncate(1).await, fd));
+    let made = server.linux.spawn(async |linux| linux.mkdir("other").await);
+    pause(EXPIRY_MS).await;
+    let next = must(&other, lock).await?;
+    must(&other, async move |_| next.write(0, b"NEW").await.and(next.close().await)).await?;
+
+    reconnect(stage, &server);
+    let (truncated, fd) = truncated.await?;
+    ensure!(truncated == Err(libc::EIO), "the truncation ends with {truncated:?}");
+    ensure!(made.await?.is_ok(), "another client's change is refused");
+    let _ = server.linux.spawn(async move |_| fd.close().await).await?;
+    let content = read(&other, "book".into()).await?;
+    ensure!(content == Ok(b"NEW".into()), "the next holder's file has {content:?}");
     Ok(())
 }
 
