@@ -279,6 +279,13 @@ mod tests {
     }
 
     #[test]
+    fn the_options_of_a_server_imply_file_server_unless_that_is_turned_off() {
+        let is_on = |list: &str| applied(&served(&applied(list).unwrap().0)).unwrap().0.is_for_file_server();
+        assert!(is_on("ganesha") && is_on("snapshot_times") && is_on("file_server"));
+        assert!(!is_on("defaults") && !is_on("nofile_server,snapshot_times"));
+    }
+
+    #[test]
     fn options_for_other_programs_are_ignored() {
         let list = "defaults,_netdev,nofail,noauto,user,user=joe,x-systemd.automount,comment=x,user_id=0,,";
         assert!(applied(list).is_ok());
