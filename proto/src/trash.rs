@@ -3,9 +3,11 @@
 //! `rm -r` reaches the namenodes as single unlinks. A mount says which process makes each of them. Beyond that, only the pauses
 //! between them tell one removal from another.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-use crate::fs::{Gap, Removal};
+use crate::fs::{FileKind, Gap, Removal};
 use crate::sort::SharedSort;
 
 /// Name of the setting that has the trash keep what `Unlink` and `Rmdir` remove.
@@ -42,6 +44,11 @@ impl Removal {
         self.files == 0 && !self.is_incomplete()
     }
 
+    /// Whether it may be the journal or the lock file of a program, given the process that has removed the files around it.
+    pub fn may_be_temporary(&self, main_remover: u64) -> bool {
+        self.is_young && self.kind() != FileKind::Directory && self.remover() != main_remover
+    }
+
     /// Returns the argument by which commands select it.
     pub fn id(&self) -> String {
         match self.remover {
@@ -59,10 +66,15 @@ impl Removal {
 /// Joins the parts of each removal. The result is ordered by path, then by process, then by time.
 pub fn joined(mut parts: Vec<Removal>) -> Vec<Removal> {
     parts.shared_sort_by(|one, other| {
-        (&one.path, one.remover(), one.first).cmp(&(&other.path, other.remover(), other.first))
+        (&one.path, one.remover(), one.top, one.first).cmp(&(
+            &other.path,
+            other.remover(),
+            other.top,
+            other.first,
+        ))
     });
     parts.dedup_by(|next, sum| {
-        let continues = (&next.path, next.remover()) == (&sum.path, sum.remover())
+        let continues = (&next.path, next.remover(), next.top) == (&sum.path, sum.remover(), sum.top)
             && next.first_ns.saturating_sub(sum.last_ns) <= max_pause_ns(sum.remover());
         if continues {
             add(sum, next);
@@ -96,22 +108,78 @@ pub fn listed(parts: Vec<Removal>) -> Vec<Removal> {
     removals
 }
 
-/// Returns the removal that a path stands for, given the pages of its listing.
+/// Returns the removals that a path stands for, given the pages of its listing, newest first.
 ///
-/// That is the last one of the path itself. If entries were removed below it since, it is the last of those without a pause, by
-/// any process, and has no `remover`. A blank removal counts only if there is no other: it may be that of a placeholder.
-pub fn latest(path: &[u8], parts: Vec<Removal>) -> Option<Removal> {
-    let last_of = |removals: Vec<Removal>| {
-        removals.into_iter().max_by_key(|removal| (!removal.is_blank(), removal.last))
-    };
-
-    let last = last_of(joined(parts.clone()))?;
-    if last.path == path {
-        return Some(last);
+/// That is the last one of the path itself. If entries were removed below it since, or its own has taken no files, they are the
+/// last ones without a pause, by any process. A blank removal alone counts only if there is no other: it may be that of a placeholder.
+pub fn latest(path: &[u8], parts: Vec<Removal>) -> Vec<Removal> {
+    let mut all = joined(parts);
+    all.shared_sort_by_key(|removal| Reverse(removal.last));
+    let main = all.iter().position(|removal| !removal.is_blank()).unwrap_or(0);
+    if all.get(main).is_none_or(|removal| removal.path == path) {
+        return all.into_iter().skip(main).take(1).collect();
     }
 
-    let as_one = |part| Removal { path: path.to_vec().into(), remover: None, ..part };
-    last_of(joined(parts.into_iter().map(as_one).collect()))
+    let earlier = all.split_off(main + 1);
+    let main = all.pop().expect("it was just found");
+    let max_pause_of = |removal: &Removal| match removal.remover() == main.remover() {
+        true => max_pause_ns(main.remover()),
+        false => max_pause_ns(0),
+    };
+
+    // Empty files and directories may have followed, up to the path itself.
+    let mut found = vec![main.clone()];
+    let mut end_ns = main.last_ns;
+    for later in all.into_iter().rev() {
+        let is_end = later.path == path;
+        if is_end || later.first_ns - end_ns <= max_pause_of(&later) {
+            end_ns = end_ns.max(later.last_ns);
+            found.push(later);
+        }
+        if is_end {
+            break;
+        }
+    }
+    found.reverse();
+
+    // What came before an earlier removal of the path was in another directory.
+    let mut begin_ns = main.first_ns;
+    for removal in earlier.into_iter().take_while(|removal| removal.path != path) {
+        if begin_ns - removal.last_ns <= max_pause_of(&removal) {
+            begin_ns = begin_ns.min(removal.first_ns);
+            found.push(removal);
+        }
+    }
+    found
+}
+
+/// Returns the process that has removed the last of these files, which are listed newest first.
+pub fn main_remover<'a>(removals: impl IntoIterator<Item = &'a Removal>) -> u64 {
+    let mut removals = removals.into_iter().peekable();
+    let newest = removals.peek().copied();
+    removals.find(|removal| !removal.is_blank()).or(newest).map_or(0, Removal::remover)
+}
+
+/// Adds up the removals of each process below a path, so that one request selects them. The newest come first, and so a directory
+/// before its entries.
+pub fn by_process(path: &[u8], removals: impl IntoIterator<Item = Removal>) -> Vec<Removal> {
+    let mut sums: BTreeMap<u64, Removal> = BTreeMap::new();
+    for removal in removals {
+        match sums.entry(removal.remover()) {
+            Entry::Vacant(first) => _ = first.insert(removal),
+            Entry::Occupied(sum) => {
+                let sum = sum.into_mut();
+                add(sum, &removal);
+                sum.path = path.to_vec().into();
+                sum.first = sum.first.min(removal.first);
+                sum.first_ns = sum.first_ns.min(removal.first_ns);
+            }
+        }
+    }
+
+    let mut sums = Vec::from_iter(sums.into_values());
+    sums.shared_sort_by_key(|sum| Reverse(sum.last));
+    sums
 }
 
 /// Adds up the gaps of each directory, and leaves out those that cancel.
@@ -126,4 +194,80 @@ pub fn summed(gaps: impl IntoIterator<Item = Gap>) -> Vec<Gap> {
         }
     }
     sums.into_values().filter(|sum| sum.entries != 0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the removal with a number, at that second. A path that ends with a slash is an empty directory.
+    fn removal(number: u64, remover: u64, path: &'static str) -> Removal {
+        let is_directory = path.ends_with('/');
+        let time_ns = number as i64 * 1_000_000_000;
+        Removal {
+            path: path.trim_end_matches('/').into(),
+            kind: if is_directory { FileKind::Directory } else { FileKind::File }.into(),
+            first: number,
+            last: number,
+            first_ns: time_ns,
+            last_ns: time_ns,
+            names: 1,
+            files: u64::from(!is_directory),
+            remover: Some(remover),
+            is_young: true,
+            ..Removal::default()
+        }
+    }
+
+    fn numbers(parts: &[Removal]) -> Vec<u64> {
+        latest(b"/d", parts.to_vec()).iter().map(|removal| removal.last).collect()
+    }
+
+    #[test]
+    fn a_tree_stands_alone_despite_a_journal_and_a_placeholder() {
+        let tree = Removal { files: 5, ..removal(2, 2, "/d/") };
+        assert_eq!(numbers(&[removal(1, 1, "/d/journal"), tree, removal(3, 3, "/d/")]), [2]);
+        assert_eq!(numbers(&[]), []);
+    }
+
+    #[test]
+    fn a_directory_that_was_emptied_first_has_all_removals_back_to_a_pause() {
+        let parts = [
+            removal(1, 1, "/d/old"),
+            removal(2, 3, "/d/confirmed"),
+            removal(30, 2, "/d/a"),
+            removal(31, 3, "/d/b"),
+            removal(60, 4, "/d/"),
+            removal(61, 5, "/d/"),
+        ];
+        assert_eq!(numbers(&parts), [60, 31, 30, 2]);
+    }
+
+    #[test]
+    fn an_earlier_directory_at_the_path_keeps_its_files() {
+        let parts =
+            [removal(1, 1, "/d/a"), removal(2, 2, "/d/"), removal(3, 3, "/d/b"), removal(4, 4, "/d/")];
+        assert_eq!(numbers(&parts), [4, 3]);
+    }
+
+    #[test]
+    fn only_the_new_files_of_other_processes_may_be_temporary() {
+        let old = Removal { is_young: false, ..removal(1, 1, "/d/old") };
+        let parts = [
+            old,
+            removal(2, 2, "/d/journal"),
+            removal(3, 3, "/d/a"),
+            removal(4, 3, "/d/b"),
+            removal(5, 4, "/d/"),
+        ];
+        let found = latest(b"/d", parts.to_vec());
+
+        let temporary = found.iter().filter(|removal| removal.may_be_temporary(main_remover(&found)));
+        assert_eq!(Vec::from_iter(temporary.map(|removal| removal.last)), [2]);
+        let sums = by_process(b"/d", found);
+        assert_eq!(
+            Vec::from_iter(sums.iter().map(|sum| (sum.first, sum.last))),
+            [(5, 5), (3, 4), (2, 2), (1, 1)]
+        );
+    }
 }

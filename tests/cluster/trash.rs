@@ -35,6 +35,7 @@ fn removed_files_are_restored_from_the_trash() {
     assert!(cluster.fails(&["rm", "/tree"]).contains("use -r"));
     cluster.ok(&["rm", "-r", "/tree"]);
     assert!(cluster.fails(&["ls", "/tree"]).contains("no such file"));
+    assert!(cluster.fails(&["trash", "empty", "/tree/d01"]).contains("it is a part of item"));
     cluster.ok(&["trash", "restore", "/tree"]);
     let back = cluster.scratch("back");
     cluster.ok(&["get", "/tree", text(&back)]);

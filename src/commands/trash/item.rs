@@ -18,6 +18,8 @@ pub enum Stored {
     Moved { number: u64, is_kept: bool },
     /// As removed names, from a mount or an S3 gateway.
     Removed(Removal),
+    /// As several such removals in one directory, newest first. Only a path selects these together.
+    Emptied(Vec<Removal>),
 }
 
 /// A line of `cairn trash ls`.
@@ -35,6 +37,8 @@ pub struct Item {
     pub bytes: u64,
     /// A restore would not bring back all that was removed.
     pub is_incomplete: bool,
+    /// Only a pattern has selected it, and it [may be temporary](Removal::may_be_temporary).
+    pub is_doubtful: bool,
 }
 
 impl Item {
@@ -49,6 +53,7 @@ impl Item {
             names: item.names,
             bytes: item.bytes,
             is_incomplete: item.is_incomplete || item.is_kept,
+            is_doubtful: false,
         }
     }
 
@@ -63,6 +68,23 @@ impl Item {
             names: removal.names,
             bytes: removal.bytes,
             is_incomplete: removal.is_incomplete(),
+            is_doubtful: false,
+        }
+    }
+
+    /// Returns the item of the removals that a path stands for.
+    fn at(path: &ClusterPath, removals: Vec<Removal>) -> Option<Item> {
+        let newest = Item::removed(removals.first()?);
+        if removals.len() == 1 && newest.path.as_bytes() == path.as_bytes() {
+            return Some(newest);
+        }
+        Some(Item { stored: Stored::Emptied(removals), path: path.clone(), is_directory: true, ..newest })
+    }
+
+    fn removal(&self) -> Option<&Removal> {
+        match &self.stored {
+            Stored::Removed(removal) => Some(removal),
+            Stored::Moved { .. } | Stored::Emptied(_) => None,
         }
     }
 
@@ -71,15 +93,13 @@ impl Item {
         match &self.stored {
             Stored::Moved { number, .. } => number.to_string(),
             Stored::Removed(removal) => removal.id(),
+            Stored::Emptied(_) => self.path.text(),
         }
     }
 
     /// Returns the form of [`Item::id`] that released versions have printed.
     pub fn released_id(&self) -> String {
-        match &self.stored {
-            Stored::Moved { number, .. } => number.to_string(),
-            Stored::Removed(removal) => format!("{REMOVAL_PREFIX}{}", removal.last),
-        }
+        self.removal().map_or_else(|| self.id(), |removal| format!("{REMOVAL_PREFIX}{}", removal.last))
     }
 
     /// Returns the date at which it expires, if it does.
@@ -88,6 +108,7 @@ impl Item {
             _ if keep_ns == 0 => None,
             Stored::Moved { is_kept, .. } => (!is_kept).then(|| self.time_ns.saturating_add(keep_ns)),
             Stored::Removed(removal) => Some(removal.expires_ns(keep_ns)),
+            Stored::Emptied(removals) => removals.iter().map(|removal| removal.expires_ns(keep_ns)).min(),
         }
     }
 }
@@ -147,12 +168,29 @@ pub async fn find(client: &Client, wanted: &[String]) -> Result<Vec<Item>> {
         }
         let matching = matching(&all, name, &path);
         if matching.is_empty() {
-            let advice = advice_for_missing(client).await;
-            client.report.failed(format!("{name}: not in the trash (`cairn trash ls`); {advice}"));
+            client.report.failed(format!("{name}: {}", describe_missing(client, &moved, &path).await));
         }
         found.extend(matching);
     }
     Ok(found)
+}
+
+/// Explains why no item has a path.
+async fn describe_missing(client: &Client, moved: &[TrashItem], path: &ClusterPath) -> String {
+    for item in moved.iter().rev() {
+        let top = ClusterPath::new(&item.path);
+        let (Some(name), Some(rest)) = (top.name(), top.way_to(path)) else { continue };
+
+        let directory = ClusterPath::new(format!("/.trash/{}/{}", item.uid, item.item).as_bytes());
+        let inside = directory.join(name).below(rest);
+        if matches!(client.stat_if_exists(&inside, false).await, Ok(Some(_))) {
+            return format!(
+                "it is a part of item {}; name that item, or use `cairn mv` or `cairn rm --skip-trash` on {inside}",
+                item.item
+            );
+        }
+    }
+    format!("not in the trash (`cairn trash ls`); {}", advice_for_missing(client).await)
 }
 
 /// Explains why the trash may lack a file.
@@ -172,7 +210,12 @@ fn matching(all: &[Item], id: &str, pattern: &ClusterPath) -> Vec<Item> {
     }
     let mut seen = BTreeSet::new();
     let fits = |item: &&Item| matches_path(pattern, &item.path) && seen.insert(item.path.clone());
-    all.iter().rev().filter(fits).cloned().collect()
+    let found = Vec::from_iter(all.iter().rev().filter(fits));
+
+    let main_remover = trash::main_remover(found.iter().filter_map(|item| item.removal()));
+    let is_doubtful =
+        |item: &Item| item.removal().is_some_and(|removal| removal.may_be_temporary(main_remover));
+    found.into_iter().map(|item| Item { is_doubtful: is_doubtful(item), ..item.clone() }).collect()
 }
 
 /// Returns the item for a path as it is written, or else with the symbolic links above it resolved.
@@ -201,7 +244,7 @@ fn newest(path: &ClusterPath, moved: &[TrashItem], parts: Vec<Removal>) -> Optio
     let is_path = |other: &[u8]| ClusterPath::new(other).as_bytes() == path.as_bytes();
     let moved = moved.iter().rev().find(|item| is_path(&item.path)).map(Item::moved);
     let removed_ns = parts.iter().filter(|part| is_path(&part.path)).map(|part| part.last_ns).max();
-    let removed = trash::latest(path.as_bytes(), parts).as_ref().map(Item::removed);
+    let removed = Item::at(path, trash::latest(path.as_bytes(), parts));
 
     // What was removed below a new directory of that name does not hide the old one.
     match (moved, removed) {
@@ -254,6 +297,6 @@ mod tests {
         assert_eq!(select(moved(1, "/d", 20), removal(7, "/d", 10)), "1");
         assert_eq!(select(moved(1, "/d", 20), removal(7, "/d", 30)), "@7");
         assert_eq!(select(moved(1, "/d", 20), removal(7, "/d/f", 30)), "1");
-        assert_eq!(select(moved(1, "/e", 20), removal(7, "/d/f", 10)), "@7");
+        assert_eq!(select(moved(1, "/e", 20), removal(7, "/d/f", 10)), "/d");
     }
 }

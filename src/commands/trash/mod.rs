@@ -3,6 +3,8 @@
 mod item;
 mod restore;
 
+use std::slice;
+
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::connection::WithConnection;
@@ -10,8 +12,10 @@ use cairn_cli::output::{self, Table};
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_cli::timeouts::retention_ns;
+use cairn_engine::Error;
 use cairn_engine::filesystem::if_exists;
-use cairn_engine::fs::{RemovedNames, TrashItem};
+use cairn_engine::fs::{Removal, RemovedNames, TrashItem};
+use cairn_proto::trash;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde_json::json;
@@ -80,7 +84,7 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         for item in &items {
             let (objects, id) = match item.stored {
                 Stored::Moved { number, .. } => (&mut moved, json!(number)),
-                Stored::Removed(_) => (&mut removals, json!(item.released_id())),
+                Stored::Removed(_) | Stored::Emptied(_) => (&mut removals, json!(item.released_id())),
             };
             let object = json!({
                 "item": id, "path": item.path.text(), "uid": item.uid,
@@ -179,13 +183,20 @@ async fn purge_each(client: &Client, items: &[Item], owner: Option<u32>) {
 async fn purge(client: &Client, item: &Item, owner: Option<u32>) {
     let purged = match &item.stored {
         Stored::Moved { number, .. } => client.cluster().purge_trash(client.cred(), *number).await,
-        Stored::Removed(removal) => {
-            let names = RemovedNames { owner, ..selection(removal) };
-            client.cluster().purge_removed(client.cred(), names).await.map(drop)
+        Stored::Removed(removal) => purge_removals(client, slice::from_ref(removal), owner).await,
+        Stored::Emptied(removals) => {
+            purge_removals(client, &trash::by_process(item.path.as_bytes(), removals.clone()), owner).await
         }
     };
     // The item may have expired meanwhile.
     client.report.ok(if_exists(purged).at(&item.path));
+}
+
+async fn purge_removals(client: &Client, removals: &[Removal], owner: Option<u32>) -> Result<(), Error> {
+    for removal in removals {
+        client.cluster().purge_removed(client.cred(), RemovedNames { owner, ..selection(removal) }).await?;
+    }
+    Ok(())
 }
 
 /// Shows or sets the time for which the trash keeps items.

@@ -1,17 +1,19 @@
 //! `cairn trash restore`: puts items back, and fails if anything is missing.
 
+use std::collections::BTreeSet;
+use std::slice;
+
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::exit::Usage;
 use cairn_cli::output;
-use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
-use cairn_engine::fs::{Gap, GapCause, Removal, RestoreFromTrash, RestoreRemoved};
+use cairn_engine::fs::{EventKind, Gap, GapCause, Removal, RemovedStep, RestoreFromTrash, RestoreRemoved};
 use cairn_engine::{Error, ErrorCode};
 use cairn_proto::trash::{self, OPT_OUT_XATTR};
 use clap::Args;
 
-use super::item::{Stored, find, selection};
+use super::item::{Item, Stored, find, selection};
 
 /// Maximum number of names of one item that are printed.
 const MAX_REPORTED: usize = 20;
@@ -31,6 +33,9 @@ pub struct Restore {
     /// Restore removed names into a directory that exists; without this, they are only listed
     #[arg(long)]
     merge: bool,
+    /// Of a directory or a pattern, also restore the new files that other processes have removed, such as journals
+    #[arg(long)]
+    include_new: bool,
 }
 
 /// Restores items.
@@ -43,55 +48,177 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
     if args.to.is_some() && !into && found.len() > 1 {
         return Err(Usage("--to must be a directory when several items are restored".into()).into());
     }
+
+    let (doubtful, found): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|item| item.is_doubtful && !args.include_new);
     for item in found {
         let to = match &args.to {
             Some(to) if into => Some(to.below(item.path.name().unwrap_or(b""))),
             to => to.clone(),
         };
-        let aim = to.clone().unwrap_or_else(|| item.path.clone());
-        let restored = match &item.stored {
-            Stored::Moved { number, .. } => {
-                let request =
-                    RestoreFromTrash { item: *number, to: to.map(|to| to.node()), parents: args.parents };
-                restore_moved(&client, request).await
-            }
-            Stored::Removed(removal) => {
-                if !args.merge {
-                    let Some(found) = client.report.ok(client.stat_if_exists(&aim, false).await) else {
-                        continue;
-                    };
-                    if found.is_some_and(|found| found.is_dir()) {
-                        refuse_merge(&client, removal, &aim).await?;
-                        continue;
-                    }
-                }
-
-                let names = Some(selection(removal));
-                let to = to.map(|to| to.as_bytes().to_vec()).unwrap_or_default();
-                let request = RestoreRemoved { names, to: to.into(), parents: args.parents };
-                let restored = restore_removed(&client, request, &aim).await;
-                if restored.is_ok() && item.is_directory {
-                    note_other_removals(&client, removal).await?;
-                }
-                restored
-            }
-        };
-        if let Err(error) = restored {
-            client.report.failed(refusal(&aim, error, args.parents));
+        let restore = Restoring { client: &client, args: &args, item: &item, to };
+        if let Err(error) = restore.run().await {
+            client.report.failed(refusal(restore.aim(), error, args.parents));
         }
     }
+    report_doubtful(&client, &Vec::from_iter(doubtful.into_iter().map(|item| item.path)));
     Ok(())
+}
+
+/// The restore of one item.
+struct Restoring<'a> {
+    client: &'a Client,
+    args: &'a Restore,
+    item: &'a Item,
+    /// The path that it gets, if the user has chosen one.
+    to: Option<ClusterPath>,
+}
+
+impl Restoring<'_> {
+    fn aim(&self) -> &ClusterPath {
+        self.to.as_ref().unwrap_or(&self.item.path)
+    }
+
+    async fn run(&self) -> Result<(), Error> {
+        let removals = match &self.item.stored {
+            Stored::Moved { number, .. } => {
+                let to = self.to.as_ref().map(ClusterPath::node);
+                let request = RestoreFromTrash { item: *number, to, parents: self.args.parents };
+                return restore_moved(self.client, request).await;
+            }
+            Stored::Removed(removal) => slice::from_ref(removal),
+            Stored::Emptied(removals) => removals,
+        };
+
+        if !self.args.merge {
+            let Some(found) = self.client.report.ok(self.client.stat_if_exists(self.aim(), false).await)
+            else {
+                return Ok(());
+            };
+            if found.is_some_and(|found| found.is_dir()) {
+                refuse_merge(self.client, removals, self.aim());
+                return Ok(());
+            }
+        }
+
+        match self.item.stored {
+            Stored::Emptied(_) => self.restore_emptied(removals).await,
+            _ => {
+                self.restore_removals(removals).await?;
+                self.note_other_removals(&removals[0]).await
+            }
+        }
+    }
+
+    /// Restores what several commands may have removed from a directory.
+    async fn restore_emptied(&self, removals: &[Removal]) -> Result<(), Error> {
+        // A process that has removed nothing but new files may have cleaned up after itself.
+        let main_remover = trash::main_remover(removals);
+        let is_wanted = |removal: &&Removal| self.args.include_new || !removal.may_be_temporary(main_remover);
+        let processes = BTreeSet::from_iter(removals.iter().filter(is_wanted).map(Removal::remover));
+        let (wanted, doubtful): (Vec<_>, Vec<_>) =
+            removals.iter().cloned().partition(|removal| processes.contains(&removal.remover()));
+
+        self.restore_removals(&trash::by_process(self.item.path.as_bytes(), wanted)).await?;
+        report_doubtful(
+            self.client,
+            &Vec::from_iter(doubtful.iter().map(|removal| ClusterPath::new(&removal.path))),
+        );
+
+        // No directory has counted these entries, so only the events tell that some may be gone.
+        let begin_ns = removals.iter().map(|removal| removal.first_ns).min().unwrap_or(0);
+        let events = self.client.cluster().events(0).await?;
+        if events.iter().any(|event| event.kind() == EventKind::TrashPurgedEarly && event.time_ns >= begin_ns)
+        {
+            self.client.report.failed(format!(
+                "{}: may be incomplete: its files were removed one by one, and the trash has purged files since; see `cairn events`",
+                self.aim()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Restores removals at or below the path of the item, and reports their sum.
+    async fn restore_removals(&self, removals: &[Removal]) -> Result<(), Error> {
+        let mut sum = RemovedStep::default();
+        for removal in removals {
+            let path = ClusterPath::new(&removal.path);
+            let rest = self.item.path.way_to(&path).unwrap_or_default();
+            let to = self.to.as_ref().map(|to| if rest.is_empty() { to.clone() } else { to.below(rest) });
+
+            // After `rm d/*`, no removal makes the chosen directory.
+            let parents = self.args.parents || (to.is_some() && !rest.is_empty());
+            let to = to.map(|to| to.as_bytes().to_vec()).unwrap_or_default().into();
+            let request = RestoreRemoved { names: Some(selection(removal)), to, parents };
+            let done = self.client.cluster().restore_removed(self.client.cred(), request).await?;
+
+            sum.names += done.names;
+            sum.bytes += done.bytes;
+            sum.kept.extend(done.kept);
+            sum.gaps.extend(done.gaps);
+        }
+        self.report(sum);
+        Ok(())
+    }
+
+    fn report(&self, done: RemovedStep) {
+        let (report, aim) = (&self.client.report, self.aim());
+        let staying = done.kept.len() as u64;
+        for entry in done.kept.into_iter().take(MAX_REPORTED) {
+            let error = Error::from(entry.error.unwrap_or_default());
+            report.failed(refusal(&ClusterPath::new(&entry.path), error, self.args.parents));
+        }
+        done.gaps.iter().for_each(|gap| report.failed(describe_gap(gap)));
+
+        let restored =
+            format!("{aim}: restored {}, {}", output::entries(done.names), output::size(done.bytes));
+        match (done.names, staying) {
+            (0, 0) => report.failed(format!("{aim}: not restored: it has left the trash meanwhile")),
+            (_, 0) => report.note(restored),
+            _ => report.note(format!("{restored}; the rest stays in the trash")),
+        }
+    }
+
+    /// Reports what was removed below a restored directory before: several commands may have removed one tree.
+    async fn note_other_removals(&self, restored: &Removal) -> Result<(), Error> {
+        if !self.item.is_directory {
+            return Ok(());
+        }
+
+        let parts = self.client.cluster().list_removed(self.client.cred(), &restored.path).await?;
+        let is_other = |part: &Removal| part.last < restored.first || part.remover() != restored.remover();
+        let others = Vec::from_iter(
+            parts.iter().filter(|part| part.first < restored.last && is_other(part) && part.files > 0),
+        );
+        if let Some(newest) = others.iter().max_by_key(|part| part.last) {
+            self.client.report.note(format!(
+                "{}: the trash keeps {} from there that other commands had removed before, last {}; see `cairn trash ls`",
+                self.item.path,
+                output::entries(others.iter().map(|part| part.names).sum()),
+                ClusterPath::new(&newest.path),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Fails for new files that stay in the trash. Only the user knows whether their removal was a mistake.
+fn report_doubtful(client: &Client, paths: &[ClusterPath]) {
+    for path in paths.iter().take(MAX_REPORTED) {
+        client.report.note(format!("left out: {path}"));
+    }
+    if !paths.is_empty() {
+        client.report.failed(format!(
+            "{} not restored: other processes have removed these new files, and an old journal would damage a database; if you \
+             need them, name them, or repeat the command with --merge --include-new",
+            output::entries(paths.len() as u64)
+        ));
+    }
 }
 
 /// Lists what would come back into a directory that may be in use. Programs remove files on purpose, too, and an old
 /// journal beside a database damages it. Only the user knows which removal was the mistake.
-async fn refuse_merge(client: &Client, wanted: &Removal, aim: &ClusterPath) -> Result<()> {
-    let mut parts = client.cluster().list_removed(client.cred(), &wanted.path).await.at(aim)?;
-    parts.retain(|part| {
-        (wanted.first..=wanted.last).contains(&part.last)
-            && wanted.remover.is_none_or(|own| own == part.remover())
-    });
-    let removals = trash::joined(parts);
+fn refuse_merge(client: &Client, removals: &[Removal], aim: &ClusterPath) {
     for removal in removals.iter().take(MAX_REPORTED) {
         let time = output::local_time(removal.last_ns, false);
         client.report.note(format!("removed at {time}: {}", ClusterPath::new(&removal.path)));
@@ -104,24 +231,6 @@ async fn refuse_merge(client: &Client, wanted: &Removal, aim: &ClusterPath) -> R
         "{aim}: not restored: the directory exists, and programs may have removed some of this on purpose; name what you \
          want by paths or a pattern, or give --merge for all, or --to"
     ));
-    Ok(())
-}
-
-/// Reports what was removed below a restored path before: several commands may have removed one tree. Programs remove young
-/// files all the time.
-async fn note_other_removals(client: &Client, restored: &Removal) -> Result<()> {
-    let path = ClusterPath::new(&restored.path);
-    let parts = client.cluster().list_removed(client.cred(), &restored.path).await.at(&path)?;
-    let is_other = |part: &Removal| part.last < restored.first || part.remover() != restored.remover();
-    if parts
-        .iter()
-        .any(|part| part.first < restored.last && is_other(part) && part.files > 0 && !part.is_young)
-    {
-        client.report.note(format!(
-            "{path}: what was removed there earlier, or by another process, stays in the trash; see `cairn trash ls`"
-        ));
-    }
-    Ok(())
 }
 
 async fn restore_moved(client: &Client, request: RestoreFromTrash) -> Result<(), Error> {
@@ -152,26 +261,6 @@ fn describe_gap(gap: &Gap) -> String {
         ClusterPath::new(&gap.path),
         output::entries(gap.entries.unsigned_abs())
     )
-}
-
-async fn restore_removed(client: &Client, request: RestoreRemoved, aim: &ClusterPath) -> Result<(), Error> {
-    let parents = request.parents;
-    let done = client.cluster().restore_removed(client.cred(), request).await?;
-    let staying = done.kept.len() as u64;
-    for entry in done.kept.into_iter().take(MAX_REPORTED) {
-        let error = Error::from(entry.error.unwrap_or_default());
-        client.report.failed(refusal(&ClusterPath::new(&entry.path), error, parents));
-    }
-
-    done.gaps.iter().for_each(|gap| client.report.failed(describe_gap(gap)));
-
-    let restored = format!("{aim}: restored {}, {}", output::entries(done.names), output::size(done.bytes));
-    match (done.names, staying) {
-        (0, 0) => client.report.failed(format!("{aim}: not restored: it has left the trash meanwhile")),
-        (_, 0) => client.report.note(restored),
-        _ => client.report.note(format!("{restored}; the rest stays in the trash")),
-    }
-    Ok(())
 }
 
 /// Describes why a path was not restored, with the option that helps.

@@ -164,6 +164,25 @@ fn a_repository_and_a_database_that_were_just_in_use_come_back_whole() {
 }
 
 #[test]
+fn a_directory_that_was_emptied_first_gets_no_journal_back() {
+    let Some((cluster, point)) = mounted(&[]) else { return };
+    cluster.ok(&["config", "unset", "trash_min_age_ms"]);
+    let exists = || ["d/a", "d/b", "d/journal"].map(|path| point.join(path).exists());
+    shell(&point, "mkdir d; echo x | tee d/a d/b d/journal; sync d/*; rm d/journal; rm d/*; rmdir d");
+
+    let report = cluster.fails(&["trash", "restore", "/d"]);
+    assert!(report.contains("left out: /d/journal\n") && report.contains("--include-new"), "{report}");
+    assert_eq!(exists(), [true, true, false]);
+
+    shell(&point, "rm d/*");
+    assert!(cluster.fails(&["trash", "restore", "/d/*"]).contains("left out: /d/journal\n"));
+    assert_eq!(exists(), [true, true, false]);
+
+    cluster.ok(&["trash", "restore", "--merge", "--include-new", "/d"]);
+    assert_eq!(exists(), [true; 3]);
+}
+
+#[test]
 fn an_incomplete_tree_is_marked_and_its_restore_fails() {
     let Some((cluster, point)) = mounted(&[]) else { return };
     shell(&point, "mkdir -p tree/part; echo x | tee tree/stays tree/part/goes; rm -r tree");

@@ -29,11 +29,11 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &RemovedNames) -> Appl
         let previous = std::mem::replace(&mut path, Bytes::from(entry.path()));
         trees.retain(|tree| previous.get(..tree.length as usize).is_some_and(|above| is_in(&path, above)));
         let remover = record.remover();
-        let top = trees.iter().copied().find(|tree| tree.number > entry.number() && tree.remover == remover);
+        let top = top_among(&trees, &path, entry.number(), remover);
         let is_inside = top.is_some_and(|tree| (tree.length as usize) < path.len());
-        if is_directory && top.is_none() {
-            trees.push(RemovedTree { length: path.len() as u32, number: entry.number(), remover });
-        }
+        let own = RemovedTree { length: path.len() as u32, number: entry.number(), remover };
+        let top = top.or(is_directory.then_some(own));
+        trees.extend(top.filter(|top| *top == own));
 
         let date_ns = time::date_at(&meta, record.time_ns);
         parts.push(Removal {
@@ -50,8 +50,22 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &RemovedNames) -> Appl
             remover: record.remover,
             missing: record.entries.map_or(0, |taken| taken.count as i64) - i64::from(is_inside),
             is_young: record.is_young && !is_inside,
+            top: top.filter(|_| remover != 0).map_or(0, |tree| tree.number),
         });
     }
     let next = next.map(|cursor| RemovedCursor { path, trees, ..cursor });
     Ok(answer::Result::Removals(RemovalList { removals: trash::joined(parts), next }))
+}
+
+/// Returns the one of the trees at and above a name that has taken it.
+///
+/// Each time that a known process removes a directory is a removal of its own. An unknown one may be an S3 gateway, which creates
+/// and removes the directories of one tree many times.
+fn top_among(trees: &[RemovedTree], path: &[u8], number: u64, remover: u64) -> Option<RemovedTree> {
+    let has_taken = |tree: &&RemovedTree| {
+        tree.remover == remover
+            && tree.number > number
+            && (remover == 0 || (tree.length as usize) < path.len())
+    };
+    trees.iter().filter(has_taken).min_by_key(|tree| (tree.length, tree.number)).copied()
 }

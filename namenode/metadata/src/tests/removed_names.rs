@@ -217,7 +217,7 @@ fn an_earlier_removal_in_the_tree_stays_removed() {
     remove(cluster, &["d/old"]);
     cluster.time_ns += 2 * MINUTE;
     remove(cluster, &["d/", "d/new"]);
-    let fs::Removal { first, last, .. } = trash::latest(b"/d", pages(cluster, "/d")).unwrap();
+    let fs::Removal { first, last, .. } = trash::latest(b"/d", pages(cluster, "/d"))[0];
     assert_eq!(steps(cluster, RemovedNames { first, last, ..below("d") }, in_place), (2, vec![]));
     assert_eq!(listed(cluster), ["/d/old 1"]);
 }

@@ -107,6 +107,22 @@ fn names_never_collide_and_a_place_that_is_taken_or_gone_is_said() {
 }
 
 #[test]
+fn a_restore_follows_no_link_that_has_replaced_a_directory() {
+    let mut cluster = TestCluster::keeping();
+    cluster.upgrade(cairn_proto::limits::LEVEL_0_5);
+    cluster.mkdir("d").unwrap();
+    cluster.mkdir("private").unwrap();
+    cluster.create("d/f").unwrap();
+    let item = cluster.discard("d/f").unwrap().item;
+    cluster.discard("d").unwrap();
+    let link = cairn_proto::fs::Symlink { at: at("d"), target: "private".into(), uid: 7, gid: 7 };
+    cluster.run(Op::Symlink(link)).unwrap();
+
+    assert_eq!(code(cluster.restore(item, None, true)), ErrorCode::NotDirectory);
+    assert_eq!(cluster.restore(item, Some("d/f"), false).unwrap(), "/private/f");
+}
+
+#[test]
 fn it_is_off_at_first_and_takes_nothing_twice() {
     let mut cluster = TestCluster::new();
     cluster.create("f").unwrap();

@@ -18,7 +18,7 @@ use cairn_proto::fs::{
     Cred, FileKind, FreeTrash, ListTrash, Mkdir, MoveToTrash, NodeRef, RestoreFromTrash, SetTrash, TrashItem,
     TrashList, TrashPurged, answer, outcome,
 };
-use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
+use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::store::{EarlyPurgeCause, Trash};
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
@@ -217,6 +217,9 @@ pub(crate) fn restore(
     };
     let name =
         entry.ok_or_else(|| ErrorCode::NotFound.because("another client restored it from the trash"))?;
+    if request.to.is_none() && batch.meta.feature_level >= LEVEL_0_5 {
+        refuse_symbolic_links(batch, &record.path)?;
+    }
     let to = request.to.clone().unwrap_or(NodeRef { inode: ROOT_INODE, path: record.path.clone() });
     if request.parents {
         let above = to.path.iter().rposition(|&byte| byte == b'/').map_or(&b""[..], |end| &to.path[..end]);
@@ -249,6 +252,23 @@ pub(crate) fn restore(
         remove_directory(batch, request.item)?;
     }
     Ok(outcome::Result::Trash(restored))
+}
+
+/// Refuses a former path that leads elsewhere now: a user may have put a link there, and have root restore the item.
+fn refuse_symbolic_links(view: &dyn View, former: &[u8]) -> ApplyResult<()> {
+    let mut names = cairn_proto::path::components(former)?;
+    names.pop();
+
+    let mut directory = ROOT_INODE;
+    for name in names {
+        let Some(entry) = records::dentry(view, directory, name)? else { break };
+        if entry.kind() == FileKind::Symlink {
+            let detail = format!("{} is a symbolic link now; use --to", cairn_proto::path::shown(name));
+            return Err(ErrorCode::NotDirectory.because(detail).into());
+        }
+        directory = entry.inode;
+    }
+    Ok(())
 }
 
 /// Returns the record of an item, if the caller discarded it or is root.

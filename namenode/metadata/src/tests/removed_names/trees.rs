@@ -72,7 +72,7 @@ fn restore_removal(cluster: &mut TestCluster, removal: &fs::Removal) -> Vec<Gap>
 }
 
 fn restore_latest(cluster: &mut TestCluster, path: &str) -> Vec<Gap> {
-    let removal = trash::latest(path.as_bytes(), pages(cluster, path)).unwrap();
+    let removal = trash::latest(path.as_bytes(), pages(cluster, path)).remove(0);
     restore_removal(cluster, &removal)
 }
 
@@ -199,12 +199,12 @@ proptest! {
 
         // Nothing is left to restore if all has given way, or if the tree was just a new, empty directory.
         let own = Vec::from_iter(pages(cluster, "/t").into_iter().filter(|part| part.remover == Some(RM)));
-        let Some(removal) = trash::latest(b"/t", own) else {
+        let Some(removal) = trash::latest(b"/t", own).pop() else {
             prop_assert!(!shortages.is_empty() || before.len() == 1);
             return Ok(());
         };
         if removal.files > 0 {
-            prop_assert_eq!(&trash::latest(b"/t", pages(cluster, "/t")), &Some(removal.clone()));
+            prop_assert_eq!(trash::latest(b"/t", pages(cluster, "/t")), [removal.clone()]);
         }
 
         let gaps = restore_removal(cluster, &removal);
@@ -242,6 +242,19 @@ fn a_restore_says_why_entries_are_missing() {
             (&b"/t/purged"[..], 1, GapCause::Purged),
         ]
     );
+}
+
+#[test]
+fn a_process_that_removes_one_path_twice_leaves_two_trees() {
+    let cluster = &mut keeping();
+    for file in ["t/a/b", "t/a/c"] {
+        make(cluster, &["t/", "t/a/", file]);
+        remove_as(cluster, RM, &["t/", "t/a/", file]);
+    }
+    assert_eq!(listed(cluster), ["/t 3", "/t 3"]);
+
+    assert_eq!(restore_latest(cluster, "/t"), []);
+    assert_eq!(Vec::from_iter(tree_of(cluster).into_keys()), ["/t/", "/t/a/", "/t/a/c"]);
 }
 
 #[test]
