@@ -22,6 +22,7 @@ Installed-Size: $(du -sk --apparent-size "$root/usr" | cut -f1)
 Depends: adduser${libraries:+, $libraries}
 END
 install deploy/debian/preinst deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm "$root/DEBIAN"
+install -m 644 deploy/debian/triggers "$root/DEBIAN"
 (cd "$root" && find usr -type f -exec md5sum {} + | LC_ALL=C sort -k2 > DEBIAN/md5sums)
 package=${output:-$target/debian}/cairn_${version}_$architecture.deb
 mkdir -p "$(dirname "$package")"

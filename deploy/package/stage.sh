@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../.."
 
 install -D --strip "$program" "$root/usr/bin/cairn"
 deploy/systemd/install.sh "$root"
-install deploy/package/start-mounts deploy/package/stop-mounts "$root/usr/lib/cairn"
+install deploy/package/start-mounts deploy/package/stop-mounts deploy/package/restart-shares "$root/usr/lib/cairn"
 # The configuration is no part of a package: dpkg would ask about the changes that `cairn init` makes.
 mkdir -p "$root/etc/cairn" "$share/doc/cairn"
 

@@ -51,6 +51,11 @@ fi
 [ "$1" = 1 ] || /usr/bin/cairn mount --restart --all
 exit 0
 
+%transfiletriggerin -- /usr/sbin/smbd /usr/bin/ganesha.nfsd
+# The packages of Samba and NFS-Ganesha restart only their own units.
+cat > /dev/null
+/usr/lib/cairn/restart-shares
+
 %preun
 [ "$1" = 0 ] || exit 0
 
