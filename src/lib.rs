@@ -252,6 +252,7 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Share(share::Verb::Ls(args)) => finish("share ls", share::list(args)),
         Command::Share(share::Verb::Rm(args)) => finish("share rm", share::remove(args).await),
         Command::Share(share::Verb::Serve(args)) => finish("share serve", share::serve(args)),
+        Command::Share(share::Verb::Guard(place)) => finish("share guard", share::guard(place)),
         Command::Init(on) => own!("init", on, install::init, QUIET),
         Command::Join(on) => own!("join", on, install::join, QUIET),
         Command::Leave(on) => own!("leave", on, install::leave, QUIET),

@@ -8,6 +8,8 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::mount::{MsFlags, mount};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::isolation::INIT;
 use crate::mounting::can_mount;
@@ -21,6 +23,9 @@ const MACHINE_DIRS: [&str; 5] =
 
 /// Not in the cluster's temporary directory, whose removal would enter the mounts of the shares.
 const SHARE_DIR: &str = "/run/shares";
+
+/// The directory of shares of a second machine.
+const SPARE_DIR: &str = "/run/spare";
 
 const FILE_BYTES: usize = 300_000;
 
@@ -47,6 +52,15 @@ fn an_smb_client_and_the_command_read_each_others_files() {
     };
     check_upload(&cluster, FILE_BYTES, |local| smbclient(format!("put \"{local}\" uploaded")));
     check_download(&cluster, |local| smbclient(format!("get stored \"{local}\"")));
+
+    // Windows marks a download with a stream, and clients send U+F022 for a colon.
+    let (mark, back) = (cluster.scratch("mark"), cluster.scratch("back"));
+    fs::write(&mark, "ZoneId=3").unwrap();
+    cluster.ok(&["mv", "/projects/uploaded", "/projects/10:15"]);
+    smbclient(format!("put \"{}\" 10\u{f022}15:Zone.Identifier", text(&mark)));
+    smbclient(format!("get 10\u{f022}15:Zone.Identifier \"{}\"", text(&back)));
+    assert_eq!(fs::read_to_string(back).unwrap(), "ZoneId=3");
+    assert_eq!(cluster.ok(&["find", "/projects", "-name", "10*"]), "/projects/10:15\n");
 }
 
 #[test(smoke)]
@@ -62,8 +76,57 @@ fn an_nfs_client_and_the_command_read_each_others_files() {
     check_download(&cluster, |local| copy(&url("stored"), local));
 }
 
+#[test]
+fn an_nfs_server_keeps_its_name_until_it_is_cut_off_and_replaced() {
+    let Some(cluster) = cluster_with(&["ganesha.nfsd"], &["--session-lease", "10"]) else { return };
+    let share = ["share", "nfs", "/projects", "--clients", "127.0.0.1", "--server", "files"];
+    let share_on_spare = [&share[..], &["--dir", SPARE_DIR]].concat();
+    cluster.ok(&share);
+    let mut server = serve(&cluster, "nfs", 2049);
+
+    let refusal = cluster.fails(&[&share_on_spare[..], &["--timeout", "3"]].concat());
+    assert!(refusal.contains("the NFS server files still runs"), "{refusal}");
+
+    // The successor waits until the locks of the first mount can be taken.
+    let point = Path::new(SHARE_DIR).join("nfs/mount");
+    let mount = Pid::from_raw(cluster.session_of(&point)["pid"].as_i64().unwrap().try_into().unwrap());
+    kill(mount, Signal::SIGSTOP).unwrap();
+    await_state(&cluster, "no answer from the cluster");
+    cluster.ok(&share_on_spare);
+    assert_ne!(cluster.session_of(&point)["state"], "active");
+
+    kill(mount, Signal::SIGCONT).unwrap();
+    wait_until("the end of the replaced server", || server.0.try_wait().unwrap().is_some());
+    await_state(&cluster, "has taken over");
+
+    // Nobody holds the lock now, as during a restart of the successor.
+    let refusal = cluster.fails(&["share", "serve", "nfs"]);
+    assert!(refusal.contains("has taken over the NFS server files"), "{refusal}");
+}
+
+#[test]
+fn an_nfs_server_that_hangs_is_not_listed_as_serving() {
+    let Some(cluster) = cluster_for_sharing(&["ganesha.nfsd"]) else { return };
+    cluster.ok(&["share", "nfs", "/projects", "--clients", "127.0.0.1"]);
+    let server = serve(&cluster, "nfs", 2049);
+    await_state(&cluster, "serving");
+
+    kill(Pid::from_raw(server.0.id().cast_signed()), Signal::SIGSTOP).unwrap();
+    await_state(&cluster, "its server does not answer");
+}
+
+/// Waits for the state, because a busy machine can make an earlier check time out.
+fn await_state(cluster: &Cluster, state: &str) {
+    wait_until(state, || cluster.ok(&["share", "ls"]).contains(state));
+}
+
 /// Hides the machine's directories, and starts a cluster with `/projects`. Returns `None` if the test is skipped.
 fn cluster_for_sharing(programs: &[&str]) -> Option<Cluster> {
+    cluster_with(programs, &[])
+}
+
+/// As [`cluster_for_sharing`], with options for `cairn cluster up`.
+fn cluster_with(programs: &[&str], options: &[&str]) -> Option<Cluster> {
     if !nix::unistd::geteuid().is_root() || !has_own_namespaces() {
         missing("shares need root, and mount, network and PID namespaces for the test");
         return None;
@@ -76,7 +139,8 @@ fn cluster_for_sharing(programs: &[&str]) -> Option<Cluster> {
         mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), Some("mode=755")).expect(dir);
     }
 
-    let cluster = Cluster::up_with(&[("CAIRN_SHARE_DIR", SHARE_DIR)], &["--datanodes", "3"]);
+    let cluster =
+        Cluster::up_with(&[("CAIRN_SHARE_DIR", SHARE_DIR)], &[&["--datanodes", "3"], options].concat());
     cluster.ok(&["mkdir", "/projects"]);
     cluster.ok(&["chmod", "777", "/projects"]);
     Some(cluster)

@@ -173,13 +173,11 @@ check "the lock outlasts a restart" busy "$(with_lock "$work/log" true)"
 
 # The first machine fails. Its mount stays in place, so the second one gets another device number.
 client 'echo first >&5 && sync log'
-ended=$(session session)
 kill_server
 kill -KILL "$supervisor" "$(pgrep --parent "$supervisor")"
-"$CAIRN" sessions end "$ended" >/dev/null
+share_on second
 check "synced data is durable" first "$(cat "$work/log")"
 check "the tree is equal" "" "$(diff -r tree "$work/copy" 2>&1)"
-share_on second
 serve
 client 'echo second >&5 && sync log' || fail "a write after the takeover"
 check "an open file outlasts a takeover" "first second" "$(xargs <"$work/log")"

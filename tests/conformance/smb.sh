@@ -1,6 +1,7 @@
 #!/bin/sh
 # A share of `cairn share smb`: logins, ACLs, caching, locks, Previous Versions, kills and durability. With `torture`,
-# smbtorture's basic and locking groups instead: what passes on a local directory must pass on the share.
+# smbtorture's groups for files, locks, streams and macOS instead: what passes on a local directory must pass on
+# the share.
 #
 # Usage: smb.sh DIRECTORY [torture]    (the directory is not used: the test has its own network, users and cluster)
 # Needs: root, CAIRN (run.sh sets it), samba, samba-vfs-modules, smbclient, acl, iproute2, procps, and python3 with
@@ -28,6 +29,7 @@ fi
 work=$1
 cd "$work"
 umask 022
+export LC_ALL=C.UTF-8
 ip link set lo up
 hostname localhost
 for directory in /run /var/lib/samba /var/cache/samba /var/log/samba; do
@@ -65,8 +67,11 @@ done
 
 if [ -n "$2" ]; then
     # The groups `base` and `raw` speak SMB1, and wait for these two delays hundreds of times.
+    # Most tests for macOS require all of Apple's extensions.
     printf '%s\n' 'server min protocol = NT1' 'smbd:sharedelay = 100000' 'smbd:writetimeupdatedelay = 500000' \
-        >shares/smb/local.conf
+        'fruit:nfs_aces = yes' 'fruit:copyfile = yes' >shares/smb/local.conf
+else
+    printf '%s\n' '[projects]' 'comment = from local.conf' >shares/smb/local.conf
 fi
 "$CAIRN" share serve smb >smbd.log 2>&1 &
 for _ in $(seq 120); do

@@ -60,12 +60,12 @@ def lock(file, flags):
 
 
 class Share(unittest.TestCase):
-    def open(self, name):
-        """Opens or creates a file as alice, and asks for the right to cache it."""
+    def open(self, name, user="alice"):
+        """Opens or creates a file, and asks for the right to cache it."""
         connection = Connection(uuid.uuid4(), "127.0.0.1")
         connection.connect()
         self.addCleanup(connection.disconnect, close=False)
-        session = Session(connection, "alice", "secret", require_encryption=False, auth_protocol="ntlm")
+        session = Session(connection, user, "secret", require_encryption=False, auth_protocol="ntlm")
         session.connect()
         tree = TreeConnect(session, SHARE.replace("/", "\\"))
         tree.connect()
@@ -93,8 +93,53 @@ class Share(unittest.TestCase):
         for login in ["carol%secret", "root%secret", "alice%wrong", "%"]:
             self.assertRegex(smbclient("ls", login), "NT_STATUS_(ACCESS_DENIED|LOGON_FAILURE)")
 
-    def test_the_server_lists_the_share(self):
-        self.assertIn("projects", run("smbclient", "--list=127.0.0.1", "-U", "alice%secret"))
+    def test_a_change_of_users_closes_only_the_files_of_those_who_are_removed(self):
+        def share_with(users):
+            run(CAIRN, "share", "smb", "/projects", "--users", users)
+
+        self.addCleanup(share_with, "alice,@team")
+        staying = self.open("staying")
+        share_with("alice,carol,@team")
+        leaving = self.open("leaving", "carol")
+        staying.write(b"first")
+
+        share_with("alice,@team")
+        with self.assertRaises(SMBResponseException):
+            for _ in range(600):
+                leaving.write(b"late")
+                time.sleep(0.1)
+        staying.write(b"second")
+        self.assertEqual(staying.read(0, 10), b"second")
+
+    def test_names_with_reserved_characters_are_listed_and_stored_as_they_are(self):
+        (OTHER / "run 10:15?.csv").write_text("measured")
+        run("sync", "other")
+        self.assertIn("run 10\uf02215\uf025.csv", smbclient("ls run*"))
+        self.assertIn("measured", smbclient('get "run 10\uf02215\uf025.csv" -'))
+
+        smbclient("put group why\uf025")
+        self.assertTrue((OTHER / "why?").exists())
+
+    def test_streams_follow_their_file(self):
+        info = b"AFP\0\0\0\1\0" + bytes(4) + b"\x80\0\0\0" + b"TEXTttxt" + bytes(36)
+        streams = {"Zone.Identifier": b"ZoneId=3", "AFP_AfpInfo": info, "AFP_Resource": os.urandom(100_000)}
+        smbclient("put group marked")
+        for stream, content in streams.items():
+            Path("stream").write_bytes(content)
+            self.assertNotIn("NT_STATUS", smbclient(f"put stream marked:{stream}"))
+
+        smbclient("rename marked moved")
+        for stream, content in streams.items():
+            self.assertNotIn("NT_STATUS", smbclient(f"get moved:{stream} stream"))
+            self.assertEqual(Path("stream").read_bytes(), content)
+
+    def test_a_stream_that_is_too_large_is_refused(self):
+        Path("stream").write_bytes(os.urandom(64 << 10))
+        self.assertIn("NT_STATUS", smbclient("put stream large:stream"))
+
+    def test_the_server_lists_the_share_with_its_local_settings(self):
+        listing = run("smbclient", "--list=127.0.0.1", "-U", "alice%secret")
+        self.assertRegex(listing, "projects +Disk +from local.conf")
 
     def test_a_repeated_command_shares_the_directory_that_has_the_path_now(self):
         def doctor():

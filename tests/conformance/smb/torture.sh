@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs smbtorture's functional tests of files and locks on the shares `projects` and `local`, and compares the results.
-# smb.sh starts the servers, and runs this in their directory.
+# Runs smbtorture's functional tests on the shares `projects` and `local`, and compares the results.
+# smb.sh starts the servers, and runs this in their directory. TORTURE_GROUPS selects some of the groups.
 set -eu
 
 prefixed() {
@@ -24,12 +24,22 @@ basic() {
     prefixed smb2.rename close-full-information msword no_sharing rename_dir_openfile simple simple_nodelete
 }
 
+streams() {
+    echo raw.streams smb2.streams
+}
+
+macos() {
+    echo vfs.fruit
+}
+
 # torture SHARE GROUP: prints the result and the name of each test.
 torture() {
+    directory=$PWD/$1
+    [ "$1" = local ] || directory=$PWD/shares/smb/mounts/$1
     for suite in $($2); do
         timeout 900 smbtorture "//127.0.0.1/$1" -U alice%secret --target=samba3 --seed=1 --option=clientminprotocol=NT1 \
-            --option=torture:sharedelay=100000 --option=torture:writetimeupdatedelay=500000 "$suite" \
-            >"$1.$suite.log" 2>&1 || [ $? = 1 ] || echo "error $suite (unfinished)"
+            --option=torture:sharedelay=100000 --option=torture:writetimeupdatedelay=500000 \
+            --option=torture:localdir="$directory" "$suite" >"$1.$suite.log" 2>&1 || [ $? = 1 ] || echo "error $suite (unfinished)"
         sed -En "s/ \[$//; s/^(success|failure|error|skip): /\1 $suite /p" "$1.$suite.log" | grep . ||
             echo "error $suite (no result)"
     done
@@ -39,7 +49,7 @@ torture() {
 known='time_t_10000000000|time_t_15032385535|finfo update on close'
 
 status=0
-for group in basic locking; do
+for group in ${TORTURE_GROUPS:-basic locking streams macos}; do
     torture local $group >local.$group &
     torture projects $group >projects.$group
     wait $!

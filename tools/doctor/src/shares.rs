@@ -22,9 +22,12 @@ pub async fn check(cluster: Option<&Cluster>, findings: &mut Findings) {
             }
             _ => status.problem.clone(),
         };
-        match problem {
-            None => findings.fine(AREA, format!("{} is served", status.title())),
-            Some(problem) => {
+        match (problem, &status.warning) {
+            (None, None) => findings.fine(AREA, format!("{} is served", status.title())),
+            (None, Some(warning)) => {
+                findings.warn(AREA, HealthCode::ShareDown, format!("{}: {warning}", status.title()))
+            }
+            (Some(problem), _) => {
                 findings.fail(AREA, HealthCode::ShareDown, format!("{}: {problem}", status.title()))
             }
         }

@@ -28,6 +28,9 @@ pub enum Verb {
     Rm(Rm),
     /// Run the server of the shares in the foreground, as the systemd units do
     Serve(Serve),
+    /// Hold the name of the NFS server; `cairn share serve` starts this
+    #[command(hide = true)]
+    Guard(Place),
 }
 
 /// Where the shares of this machine are recorded.
@@ -65,6 +68,9 @@ pub struct Nfs {
     /// Admit source ports above 1023, as behind NAT; any user of a client can then act as another
     #[arg(long)]
     insecure: bool,
+    /// Take users' groups from this machine, since NFS carries only 16; users that it does not know are refused
+    #[arg(long)]
+    manage_gids: bool,
     /// Export id, which is part of each file handle [default: derived from the name]
     #[arg(long, value_name = "N")]
     id: Option<NonZeroU16>,
@@ -86,6 +92,9 @@ pub struct Smb {
     /// Addresses and networks from which they may [default: all]
     #[arg(long, value_name = "NETWORK,...", value_delimiter = ',')]
     clients: Vec<Network>,
+    /// Tell names apart by case, which makes new files in large directories fast; some Windows programs then miss files
+    #[arg(long)]
+    case_sensitive: bool,
     #[command(flatten)]
     pub(super) place: Place,
 }
@@ -106,6 +115,7 @@ pub struct Rm {
     /// Protocol of the share
     pub(super) protocol: Protocol,
     /// Its name, as `cairn share ls` shows it
+    #[arg(value_parser = name_of_share)]
     pub(super) name: Name,
     #[command(flatten)]
     pub(super) place: Place,
@@ -118,6 +128,13 @@ pub struct Serve {
     pub(super) protocol: Protocol,
     #[command(flatten)]
     pub(super) place: Place,
+}
+
+fn name_of_share(text: &str) -> Result<Name, String> {
+    if text.contains('/') {
+        return Err("that is a path; give the share's name, as `cairn share ls` shows it".into());
+    }
+    text.parse()
 }
 
 impl Common {
@@ -144,12 +161,16 @@ impl Nfs {
             id: self.id.unwrap_or_else(|| id_of(name)),
             root_squash: !self.no_root_squash,
             privileged_port: !self.insecure,
+            manage_gids: self.manage_gids,
         })
     }
 }
 
 impl Smb {
     pub(super) fn share(&self) -> Result<Share, Usage> {
-        self.common.share(&self.clients, |_| Access::Smb { users: self.users.clone() })
+        self.common.share(&self.clients, |_| Access::Smb {
+            users: self.users.clone(),
+            case_sensitive: self.case_sensitive,
+        })
     }
 }

@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::server::{LOCAL_CONFIG, Software};
+use anyhow::Result;
+
+use super::blocks::{self, Block};
+use super::server::Software;
 use super::table::{Access, HEADER, Share, ShareTable};
 use super::words::joined;
 
@@ -18,6 +21,10 @@ pub const SOFTWARE: Software = Software {
     // Clients take a change of a directory for durable once it is answered, and expect an outage to pause them.
     mount_options: "nodelegate,dirsync,timeout=86400,ganesha",
 };
+
+/// The lease of clients, and the time that they get to reclaim their state. It has to outlast an outage of 80 s, and the
+/// half minute that a client's TCP may then need to try again.
+const LEASE_SECONDS: u32 = 120;
 
 /// Returns the mount point of the server in `dir`.
 ///
@@ -42,40 +49,51 @@ pub fn has_export(config: &str, share: &Share) -> bool {
     config.contains(&format!("Pseudo = \"/{}\";", share.name))
 }
 
-/// Returns the configuration of the server in `dir`. It caches no names and attributes, since other machines change them.
-pub fn config(dir: &Path, table: &ShareTable) -> String {
+/// Returns the configuration of the server in `dir`, with the administrator's `local` one merged into it.
+pub fn config(dir: &Path, table: &ShareTable, local: &str) -> Result<String> {
     let exports = String::from_iter(table.shares.iter().filter_map(|share| export(dir, share)));
-    format!(
-        r#"{HEADER}
-NFS_CORE_PARAM {{
-    Protocols = 4;
-    Enable_UDP = false;
-    Enable_NLM = false;
-    Enable_RQUOTA = false;
-    fsid_device = true;
-    Clustered = false;
-}}
-NFS_KRB5 {{ Active_krb5 = false; }}
-NFSv4 {{
-    Only_Numeric_Owners = true;
-    Lease_Lifetime = 30;
-    Grace_Period = 45;
-    Server_Scope = "{server}";
-    RecoveryBackend = fs;
-    RecoveryRoot = "{recovery}";
-}}
-MDCACHE {{ Dir_Chunk = 0; }}
-{exports}
-%include "{local}"
-"#,
-        server = table.server,
-        recovery = recovery_dir(dir, table).display(),
-        local = dir.join(LOCAL_CONFIG).display(),
-    )
+    Ok(format!("{HEADER}{exports}\n{}", blocks::merge(local, &defaults(dir, table))?))
+}
+
+/// The server caches no names and attributes, since other machines change them.
+fn defaults(dir: &Path, table: &ShareTable) -> [Block; 4] {
+    let block = |names, defaults: &[&str]| Block {
+        names,
+        defaults: Vec::from_iter(defaults.iter().map(|setting| format!("{setting};"))),
+    };
+
+    let core = [
+        "Protocols = 4",
+        "Enable_UDP = false",
+        "Enable_NLM = false",
+        "Enable_RQUOTA = false",
+        "fsid_device = true",
+        "Clustered = false",
+        // A user who has left a group would keep its rights for half an hour.
+        "Manage_Gids_Expiration = 60",
+    ];
+    let version_4 = [
+        "Only_Numeric_Owners = true",
+        &format!("Lease_Lifetime = {LEASE_SECONDS}"),
+        &format!("Grace_Period = {LEASE_SECONDS}"),
+        &format!("Server_Scope = \"{}\"", table.server),
+        "RecoveryBackend = fs",
+        &format!("RecoveryRoot = \"{}\"", recovery_dir(dir, table).display()),
+    ];
+
+    [
+        block(&["NFS_CORE_PARAM"], &core),
+        block(&["NFS_KRB5"], &["Active_krb5 = false"]),
+        block(&["NFSv4"], &version_4),
+        block(&["MDCACHE", "CacheInode"], &["Dir_Chunk = 0"]),
+    ]
 }
 
 fn export(dir: &Path, share: &Share) -> Option<String> {
-    let Access::Nfs { id, root_squash, privileged_port } = &share.access else { return None };
+    let Access::Nfs { id, root_squash, privileged_port, manage_gids } = &share.access else { return None };
+
+    // Without the option, `EXPORT_DEFAULTS` in the local configuration decides.
+    let groups = if *manage_gids { "\n    Manage_Gids = true;" } else { "" };
     Some(format!(
         r#"
 EXPORT {{
@@ -88,7 +106,7 @@ EXPORT {{
     SecType = sys;
     PrivilegedPort = {privileged_port};
     Access_Type = None;
-    Squash = {squash};
+    Squash = {squash};{groups}
     Anonymous_Uid = 65534;
     Anonymous_Gid = 65534;
     Attr_Expiration_Time = 0;

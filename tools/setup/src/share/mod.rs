@@ -4,11 +4,15 @@
 //! made before its share and removed after it, and a repeated command goes on where one ended.
 
 mod args;
+mod blocks;
+mod domain;
 mod ganesha;
+mod guard;
 mod mount;
 mod programs;
 mod samba;
 mod server;
+mod server_name;
 mod serving;
 mod status;
 mod table;
@@ -26,9 +30,11 @@ use cairn_cli::paths::ClusterPath;
 use futures::future::BoxFuture;
 use nix::unistd::{Group, User};
 
-pub use args::{Ls, Nfs, Rm, Serve, Smb, Verb};
+pub use args::{Ls, Nfs, Place, Rm, Serve, Smb, Verb};
+pub use guard::guard;
 use mount::Mount;
 use server::{Protocol, Server};
+use server_name::{LOCK_TIMEOUT, ServerName};
 pub use serving::serve;
 pub use status::{ShareStatus, list, statuses};
 use table::{Share, ShareTable};
@@ -52,10 +58,13 @@ pub fn smb(connection: Connection, args: Smb) -> BoxFuture<'static, Result<u8>> 
         let share = args.share()?;
         share.users().iter().try_for_each(check_account)?;
         add(&connection, &server, &share, None).await?;
-        print_line(format_args!(
-            "Give each user a password: smbpasswd -c {} -a USER",
-            server.config().display()
-        ))?;
+
+        if server.dir.join(samba::DOMAIN_CONFIG).exists() {
+            print_line("Users of the domain log in with their domain passwords")?;
+        } else {
+            let config = server.config();
+            print_line(format_args!("Give each user a password: smbpasswd -c {} -a USER", config.display()))?;
+        }
         print_line(format_args!(r"On a client: \\{0}\{1} or smb://{0}/{1}", host_name(), share.name))?;
         Ok(0)
     })
@@ -76,21 +85,16 @@ async fn add(
     // Work out the new table.
     let lock = server.lock()?;
     let mut old = server.table()?;
-    let cluster_id = client.cluster().cluster_id();
-    let mut table = match &old {
-        Some(old) if old.cluster_id == cluster_id => old.clone(),
-        Some(old) => bail!(
-            "this machine has shares of another cluster, {}; run `cairn share rm` first",
-            old.cluster_id
-        ),
-        None => ShareTable { cluster_id, server: Name::of_host(&host_name()), shares: Vec::new() },
-    };
+    let mut table = table_to_change(old.as_ref(), client.cluster().cluster_id())?;
     cairn_cli::role::set(&mut table.server, server_name);
     table.insert(share.clone())?;
     let mount = Mount::of(server, &share.name);
     let is_change = old.as_ref() != Some(&table) || !mount.is_up() || server.has_left_out(share)?;
     if is_change {
         server.check_changeable()?;
+    }
+    if server.protocol == Protocol::Smb {
+        server.follow_domain()?;
     }
 
     // Samba must release the mount of a directory that was replaced. The NFS server only needs its restart.
@@ -106,25 +110,57 @@ async fn add(
     if !mount.is_used(server, old.as_ref()) {
         mount.remove().await?;
     }
+
+    // A server on a mount that has ended has lost its name.
+    let has_name =
+        mount.is_up() && server.runs() && old.as_ref().is_some_and(|old| old.server == table.server);
     if !mount.is_up() {
         let subdir = if server.protocol == Protocol::Nfs { "/" } else { share.path.as_str() };
         mount.start(subdir, connection)?;
     }
+
+    // Before the change, so that a refusal leaves a running server as it is.
+    if server.protocol == Protocol::Nfs && !has_name {
+        let timeout = connection.timeout.unwrap_or(LOCK_TIMEOUT);
+        let claimed = ServerName::open(server, &table).and_then(|name| name.claim(timeout));
+        if claimed.is_err() && old.is_none() {
+            mount.remove().await?;
+        }
+        claimed?;
+    }
+
     server.apply(&table, is_change.then_some(&share.name))?;
     drop(lock);
 
     if server.has_units {
         server.start().await?;
     }
+    report(server, &table, share)
+}
+
+fn table_to_change(old: Option<&ShareTable>, cluster_id: String) -> Result<ShareTable> {
+    match old {
+        Some(old) if old.cluster_id == cluster_id => Ok(old.clone()),
+        Some(old) => bail!(
+            "this machine has shares of another cluster, {}; run `cairn share rm` first",
+            old.cluster_id
+        ),
+        None => Ok(ShareTable::new(cluster_id, Name::of_host(&host_name()))),
+    }
+}
+
+fn report(server: &Server, table: &ShareTable, share: &Share) -> Result<()> {
     print_line(format_args!("{} is shared as {}", share.path, share.name))?;
+
     // The user may have meant to restrict that one.
     for Share { name, .. } in table.aliases(share) {
         print_line(format_args!(
             "It is still shared as {name}, too; give --name {name} to change that share"
         ))?;
     }
+
     if !server.runs() {
-        let top = server.dir.parent().unwrap_or(&server.dir).display();
+        let top = server.top().display();
         print_line(format_args!(
             "Start the server: cairn share serve {} --dir {top}",
             server.software().protocol
@@ -141,6 +177,7 @@ pub fn remove(args: Rm) -> BoxFuture<'static, Result<u8>> {
         let mount = Mount::of(&server, &name);
         let lock = server.lock()?;
         let mut table = server.table()?;
+        let has_run = server.runs();
 
         // After an interruption, only the mount may be left.
         let is_left_over = mount.exists() && !mount.is_used(&server, table.as_ref());
@@ -163,8 +200,8 @@ pub fn remove(args: Rm) -> BoxFuture<'static, Result<u8>> {
         }
         drop(lock);
 
-        if server.has_units && table.is_some_and(|table| !table.shares.is_empty()) {
-            server.start().await?;
+        if has_run && server.has_units && table.is_some_and(|table| !table.shares.is_empty()) {
+            server.await_listening().await?;
         }
         print_line(format_args!("{name} is no longer shared; its files stay in the cluster"))?;
         Ok(0)

@@ -23,6 +23,35 @@ pub const SOFTWARE: Software = Software {
 const STATE_KEYS: [&str; 6] =
     ["private dir", "binddns dir", "state directory", "cache directory", "lock directory", "pid directory"];
 
+/// The settings from [`super::domain`]. Samba ignores the file's absence.
+pub const DOMAIN_CONFIG: &str = "domain.conf";
+
+/// What all shares inherit, unless the local configuration overrides it.
+///
+/// - Clients get no oplocks and no leases: Samba could not break them when another machine opens the file.
+/// - `fruit` needs `catia` before it, to store characters such as `:` as they are, and `streams_xattr` after it.
+/// - With NFS entries in ACLs, macOS would set modes by its umask, and take a team's access away.
+/// - A veto of `._` files would fail the extraction of archives that have them.
+const SHARE_DEFAULTS: &str = "\
+create mask = 0764
+directory mask = 0775
+strict sync = yes
+oplocks = no
+level2 oplocks = no
+kernel oplocks = no
+durable handles = no
+posix locking = yes
+strict locking = yes
+vfs objects = catia fruit streams_xattr shadow_copy2
+fruit:nfs_aces = no
+fruit:veto_appledouble = no
+shadow:snapdir = .snapshot
+shadow:snapprefix = .*
+shadow:delimiter = _UTC-
+shadow:format = _UTC-%Y%m%d-%H%M%S
+shadow:sort = desc
+";
+
 /// Returns the mount point of a share of the server in `dir`.
 ///
 /// Each share has a mount of just its directory. Samba resolves a share's path at each login, and would follow a symbolic link
@@ -48,18 +77,23 @@ disable netbios = yes
 load printers = no
 disable spoolss = yes
 usershare max shares = 0
-create mask = 0764
-directory mask = 0775
-{state}include = {local}
+{SHARE_DEFAULTS}fruit:encoding = {encoding}
+{state}include = {domain}
+include = {local}
 {sections}",
         state = state.unwrap_or_default(),
+        encoding = if table.native_names { "native" } else { "private" },
+        domain = dir.join(DOMAIN_CONFIG).display(),
         local = dir.join(LOCAL_CONFIG).display(),
     )
 }
 
-/// Clients get no oplocks and no leases: Samba could not break them when another machine opens the file.
+/// Has only what the command decides, since a parameter here beats the local configuration.
+///
+/// Samba has made the share unavailable if the local configuration has a section for it, which lacks the path.
 fn section(dir: &Path, share: &Share) -> Option<String> {
-    let Access::Smb { users } = &share.access else { return None };
+    let Access::Smb { users, case_sensitive } = &share.access else { return None };
+    let case = if *case_sensitive { "case sensitive = yes\n" } else { "" };
     let hosts = match share.clients.as_slice() {
         [] => String::new(),
         clients => format!("hosts allow = {}\nhosts deny = ALL\n", joined(clients, " ")),
@@ -68,26 +102,14 @@ fn section(dir: &Path, share: &Share) -> Option<String> {
         "
 [{name}]
 path = {point}
+available = yes
 root preexec = mountpoint -q {point}
 root preexec close = yes
 read only = {read_only}
 guest ok = no
 valid users = {users}
 invalid users = root
-{hosts}strict sync = yes
-oplocks = no
-level2 oplocks = no
-kernel oplocks = no
-durable handles = no
-posix locking = yes
-strict locking = yes
-vfs objects = shadow_copy2
-shadow:snapdir = .snapshot
-shadow:snapprefix = .*
-shadow:delimiter = _UTC-
-shadow:format = _UTC-%Y%m%d-%H%M%S
-shadow:sort = desc
-",
+{hosts}{case}",
         name = share.name,
         point = mount_point(dir, &share.name).display(),
         read_only = if share.read_only { "yes" } else { "no" },

@@ -19,7 +19,7 @@ use nix::unistd::{Pid, geteuid, setpgid};
 
 use super::table::{HEADER, Share, ShareTable};
 use super::words::{Name, is_plain};
-use super::{ganesha, programs, samba};
+use super::{domain, ganesha, programs, samba};
 use crate::install::places;
 use crate::sockets;
 
@@ -100,6 +100,11 @@ impl Server {
         }
     }
 
+    /// Returns the directory that `--dir` names.
+    pub fn top(&self) -> &Path {
+        self.dir.parent().unwrap_or(&self.dir)
+    }
+
     /// Returns the name of its unit.
     pub fn unit(&self) -> String {
         format!("cairn-{}.service", self.software().protocol)
@@ -118,12 +123,18 @@ impl Server {
         if programs::has_module(&found, module) { Ok(found) } else { Err(missing(module)) }
     }
 
+    /// Returns its process, if it runs.
+    pub fn pid(&self) -> Option<Pid> {
+        let pid = fs::read_to_string(self.dir.join(PID_FILE)).ok()?.trim().parse().ok()?;
+
+        // After a reboot, the id may be that of another process.
+        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+        line.contains(&*self.config().to_string_lossy()).then_some(Pid::from_raw(pid))
+    }
+
     /// Whether its process exists.
     pub fn runs(&self) -> bool {
-        // After a reboot, the id may be that of another process.
-        let pid = fs::read_to_string(self.dir.join(PID_FILE)).ok();
-        let line = pid.and_then(|pid| fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())).ok());
-        line.is_some_and(|line| line.contains(&*self.config().to_string_lossy()))
+        self.pid().is_some()
     }
 
     /// Whether any process has its port.
@@ -199,7 +210,8 @@ impl Server {
         }
 
         let text = match self.protocol {
-            Protocol::Nfs => ganesha::config(&self.dir, table),
+            Protocol::Nfs => ganesha::config(&self.dir, table, &read_if_exists(&local)?.unwrap_or_default())
+                .with_context(|| format!("cannot use {}", local.display()))?,
             Protocol::Smb if self.is_system => samba::config(&self.dir, None, table),
             Protocol::Smb => {
                 let state = self.dir.join("state");
@@ -214,6 +226,42 @@ impl Server {
         Ok(has_changed)
     }
 
+    /// Has Samba follow the machine into its domain, or out of it. The caller holds the lock, which a restart waits for.
+    pub fn follow_domain(&self) -> Result<()> {
+        // In another directory, Samba has a state of its own, without the machine's account.
+        let settings = match self.is_system.then(domain::settings).transpose() {
+            Ok(settings) => settings.flatten(),
+            Err(cause) => {
+                print_stderr(format_args!("cairn: warning: the machine's domain is not checked: {cause:#}"));
+                return Ok(());
+            }
+        };
+
+        let file = self.dir.join(samba::DOMAIN_CONFIG);
+        if read_if_exists(&file)? == settings {
+            return Ok(());
+        }
+
+        // Samba cannot change its role while it runs.
+        if self.runs() {
+            if !self.is_unit_active() {
+                bail!(
+                    "the machine's domain has changed, and the SMB server runs; stop it, and repeat this command"
+                );
+            }
+            systemctl(&["restart", &self.unit()])?;
+        }
+
+        match &settings {
+            Some(text) => places::replace(&file, text),
+            None => fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display())),
+        }
+    }
+
+    fn is_unit_active(&self) -> bool {
+        self.has_units && systemd::is_active(&self.unit())
+    }
+
     /// Whether it has started without this share, because the directory was missing.
     pub fn has_left_out(&self, share: &Share) -> Result<bool> {
         let config = read_if_exists(&self.config())?.unwrap_or_default();
@@ -222,10 +270,7 @@ impl Server {
 
     /// Refuses a change that needs a restart, if only the user can restart the server.
     pub fn check_changeable(&self) -> Result<()> {
-        if self.protocol == Protocol::Nfs
-            && self.runs()
-            && !(self.has_units && systemd::is_active(&self.unit()))
-        {
+        if self.protocol == Protocol::Nfs && self.runs() && !self.is_unit_active() {
             bail!(
                 "the NFS server runs, and reads its shares only at its start; stop it, and repeat this command"
             );
@@ -233,8 +278,9 @@ impl Server {
         Ok(())
     }
 
-    /// Puts a table into force in which the share `changed` is new, different or gone. [`Server::start`] has to follow.
+    /// Puts a table into force in which the share `changed` is new, different or gone. A server that is off stays off.
     ///
+    /// The caller holds the lock, so a server that restarts here waits for the new table.
     /// The table is recorded last, so that a repeated command still sees the change.
     pub fn apply(&self, table: &ShareTable, changed: Option<&Name>) -> Result<()> {
         let is_outdated = self.configure(table)? || changed.is_some();
@@ -244,17 +290,28 @@ impl Server {
 
         match self.protocol {
             _ if self.has_units && table.shares.is_empty() => systemctl(&["disable", "--now", &self.unit()])?,
-            Protocol::Nfs if is_outdated && self.has_units => systemctl(&["stop", &self.unit()])?,
+            Protocol::Nfs if is_outdated && self.is_unit_active() => systemctl(&["restart", &self.unit()])?,
             Protocol::Smb if is_outdated && self.runs() => {
                 self.tell_samba(&["reload-config"])?;
                 // Samba checks who may use a share only when a client connects.
                 if let Some(name) = changed {
-                    self.tell_samba(&["close-share", name.as_str()])?;
+                    self.tell_samba(&[self.closing_message(table, name)?, name.as_str()])?;
                 }
             }
             _ => {}
         }
         places::replace(&self.dir.join(TABLE), &table.text()?)
+    }
+
+    /// Samba can check the users of existing connections again, but none of the other options.
+    fn closing_message(&self, table: &ShareTable, name: &Name) -> Result<&'static str> {
+        let recorded = self.table()?;
+        let old = recorded.as_ref().and_then(|recorded| recorded.get(name));
+        Ok(match (old, table.get(name)) {
+            // An unchanged share has got a new mount.
+            (Some(old), Some(new)) if old != new && old.differs_only_in_users(new) => "close-denied-share",
+            _ => "close-share",
+        })
     }
 
     /// The mounts are not required: one that fails must not take the other shares with it.
@@ -277,8 +334,13 @@ impl Server {
 
     /// Has systemd run it, now and at every boot, and waits until it listens. The caller must not hold the lock.
     pub async fn start(&self) -> Result<()> {
+        systemctl(&["enable", "--now", &self.unit()])?;
+        self.await_listening().await
+    }
+
+    /// Waits for a server that systemd starts. The caller must not hold the lock.
+    pub async fn await_listening(&self) -> Result<()> {
         let unit = self.unit();
-        systemctl(&["enable", "--now", &unit])?;
         let began = Instant::now();
         while !(self.runs() && self.is_port_taken()) {
             if began.elapsed() > START_TIMEOUT {
@@ -289,12 +351,16 @@ impl Server {
         Ok(())
     }
 
-    /// Replaces this process with the server of these shares.
-    pub fn exec(&self, table: &ShareTable) -> Result<Infallible> {
+    /// Checks that neither this server nor another one has the port.
+    pub fn check_absent(&self) -> Result<()> {
         if self.runs() {
             bail!("the server in {} already runs", self.dir.display());
         }
-        self.check_port_free()?;
+        self.check_port_free()
+    }
+
+    /// Replaces this process with the server of these shares.
+    pub fn exec(&self, table: &ShareTable, stdin: Stdio) -> Result<Infallible> {
         let mut command = Command::new(self.program()?);
         match self.protocol {
             Protocol::Nfs => {
@@ -310,7 +376,7 @@ impl Server {
         if self.protocol == Protocol::Smb {
             let _ = setpgid(Pid::this(), Pid::this());
         }
-        let error = command.arg(self.config()).stdin(Stdio::null()).exec();
+        let error = command.arg(self.config()).stdin(stdin).exec();
         bail!("cannot run {}: {error}", self.software().program)
     }
 }

@@ -1,33 +1,42 @@
 //! `cairn share serve`: checks what a server would export, and becomes that server.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
+use std::process::Stdio;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use cairn_cli::exit::print_stderr;
 
 use super::args::Serve;
-use super::ganesha;
 use super::mount::Mount;
 use super::server::{Protocol, Server};
 use super::table::ShareTable;
+use super::{ganesha, guard};
 
 /// Returns only if the server cannot start.
 pub fn serve(args: Serve) -> Result<u8> {
     let server = Server::new(&args.place.dir, args.protocol)?;
+
     // The exec releases it.
     let _lock = server.lock()?;
     let Some(mut table) = server.table()? else {
         bail!("nothing is shared; run `cairn share {} PATH` first", server.software().protocol);
     };
+    server.check_absent()?;
 
-    // Samba checks a share's mount at each login.
-    if server.protocol == Protocol::Nfs {
-        prepare_exports(&server, &mut table)?;
-    }
-    server.exec(&table).map(|never| match never {})
+    let stdin = match server.protocol {
+        Protocol::Nfs => {
+            prepare_exports(&server, &mut table)?;
+
+            // The server never reads it, and closes it only by ending.
+            let Some(pipe) = guard::start(&server)? else { return Ok(1) };
+            Stdio::from(pipe)
+        }
+        // Samba checks a share's mount at each login.
+        Protocol::Smb => Stdio::null(),
+    };
+    server.exec(&table, stdin).map(|never| match never {})
 }
 
 /// Requires the mount, and leaves out the exports whose directories are gone.
@@ -47,17 +56,6 @@ pub(super) fn prepare_exports(server: &Server, table: &mut ShareTable) -> Result
                 share.name, share.path
             ));
             table.remove(&share.name);
-        }
-    }
-
-    // The server deletes files there as root, and `/` of a cluster may be writable for others.
-    let recovery = ganesha::recovery_dir(&server.dir, table);
-    for dir in recovery.parent().into_iter().chain([recovery.as_path()]) {
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        let attr = made.and_then(|()| fs::symlink_metadata(dir));
-        let attr = attr.with_context(|| format!("cannot make {}", dir.display()))?;
-        if !attr.is_dir() || attr.uid() != 0 {
-            bail!("{} is not a directory that root owns; move it away", dir.display());
         }
     }
     Ok(())

@@ -1,18 +1,29 @@
-//! The state of this machine's shares, for `cairn share ls` and `cairn doctor`. Nothing here waits for the cluster.
+//! The state of this machine's shares, for `cairn share ls` and `cairn doctor`. Nothing here waits longer than a few seconds.
 
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, thread};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cairn_cli::config::env_path;
 use cairn_cli::output::{self, Table};
 use cairn_cli::paths::ClusterPath;
+use nix::sys::statvfs::statvfs;
+use nix::unistd::geteuid;
 use serde_json::{Value, json};
 
 use super::args::{DIR_VARIABLE, Ls};
 use super::mount::Mount;
 use super::server::{Protocol, SYSTEM_DIR, Server};
-use super::table::{Access, Share};
+use super::server_name::ServerName;
+use super::table::{Access, Share, ShareTable};
 use super::words::{Name, joined};
+
+/// Time for a mount or a server to answer. It outlasts an election.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A share, and whether it is served.
 pub struct ShareStatus {
@@ -20,6 +31,8 @@ pub struct ShareStatus {
     pub cluster_id: String,
     /// Why clients cannot use it, now or after a reboot.
     pub problem: Option<String>,
+    /// What needs attention, although clients may be served.
+    pub warning: Option<String>,
     protocol: &'static str,
     server: Name,
     share: Share,
@@ -44,11 +57,21 @@ impl ShareStatus {
     fn row(&self) -> Vec<String> {
         let Share { name, path, clients, .. } = &self.share;
         let mut options = vec![String::from(if self.share.read_only { "ro" } else { "rw" })];
-        if let Access::Nfs { id, root_squash, privileged_port } = self.share.access {
+        if let Access::Smb { case_sensitive: true, .. } = self.share.access {
+            options.push("case-sensitive".into());
+        }
+        if let Access::Nfs { id, root_squash, privileged_port, manage_gids } = self.share.access {
             options.extend((!root_squash).then(|| String::from("no-root-squash")));
             options.extend((!privileged_port).then(|| String::from("insecure")));
+            options.extend(manage_gids.then(|| String::from("manage-gids")));
             options.push(format!("id={id},server={}", self.server));
         }
+
+        let state = match (&self.problem, &self.warning) {
+            (Some(problem), _) => problem.clone(),
+            (None, Some(warning)) => format!("serving, but {warning}"),
+            (None, None) => "serving".into(),
+        };
         let or_all = |list: String| if list.is_empty() { "all".to_owned() } else { list };
         vec![
             self.protocol.to_owned(),
@@ -57,7 +80,7 @@ impl ShareStatus {
             or_all(joined(clients, ",")),
             or_all(joined(self.share.users(), ",")),
             options.join(","),
-            self.problem.as_deref().unwrap_or("serving").to_owned(),
+            state,
         ]
     }
 
@@ -65,7 +88,7 @@ impl ShareStatus {
         let Share { name, path, read_only, clients, access, .. } = &self.share;
         json!({
             "protocol": self.protocol, "name": name, "path": path, "read_only": read_only, "clients": clients,
-            "access": access, "server": self.server, "problem": self.problem,
+            "access": access, "server": self.server, "problem": self.problem, "warning": self.warning,
         })
     }
 }
@@ -97,23 +120,76 @@ pub(super) fn statuses_in(top: &Path) -> Result<Vec<ShareStatus>> {
     for protocol in [Protocol::Nfs, Protocol::Smb] {
         let server = Server::new(top, protocol)?;
         let Some(table) = server.table()? else { continue };
-        all.extend(table.shares.iter().map(|share| ShareStatus {
-            cluster_id: table.cluster_id.clone(),
-            problem: check(&server, share).err().map(|error| format!("{error:#}")),
-            protocol: server.software().protocol,
-            server: table.server.clone(),
-            share: share.clone(),
-        }));
+
+        // At the same time, so that an outage costs one timeout for all shares.
+        thread::scope(|scope| {
+            let checks = table.shares.iter().map(|share| scope.spawn(|| status(&server, &table, share)));
+            all.extend(
+                Vec::from_iter(checks).into_iter().map(|check| check.join().expect("a check does not panic")),
+            );
+        });
     }
     Ok(all)
 }
 
-fn check(server: &Server, share: &Share) -> Result<()> {
+fn status(server: &Server, table: &ShareTable, share: &Share) -> ShareStatus {
+    ShareStatus {
+        cluster_id: table.cluster_id.clone(),
+        problem: check(server, table, share).err().map(|error| format!("{error:#}")),
+        warning: warning(server),
+        protocol: server.software().protocol,
+        server: table.server.clone(),
+        share: share.clone(),
+    }
+}
+
+fn check(server: &Server, table: &ShareTable, share: &Share) -> Result<()> {
     let mount = Mount::of(server, &share.name);
     ensure!(mount.is_up(), "{} is not mounted", mount.point.display());
     server.check_startable()?;
+
+    // Only root can read the record of a name.
+    let has_record = server.protocol == Protocol::Nfs && geteuid().is_root();
+    let name = if has_record { ServerName::of(server, table)? } else { None };
+    ask_cluster(move || {
+        // Only the leader can answer this.
+        statvfs(&mount.point).context("its mount fails")?;
+        name.map_or(Ok(()), |name| name.check_machine())
+    })?;
+
+    let port = server.software().port;
     ensure!(server.runs(), "its server is not running");
-    ensure!(server.is_port_taken(), "its server does not listen on port {}", server.software().port);
+    ensure!(server.is_port_taken(), "its server does not listen on port {port}");
+    ensure!(!is_hung(port), "its server does not answer");
     ensure!(!server.has_left_out(share)?, "its directory was missing when the server started");
     Ok(())
+}
+
+/// Makes calls on a mount in another thread, because they wait during an outage.
+fn ask_cluster(calls: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || sender.send(calls()));
+    receiver.recv_timeout(ANSWER_TIMEOUT).ok().context("its mount gets no answer from the cluster")?
+}
+
+/// The kernel accepts connections for a server that hangs, but only the server can close them.
+///
+/// A refusal proves nothing: the local configuration may have bound the server to another address.
+fn is_hung(port: u16) -> bool {
+    let visit = || {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let mut stream = TcpStream::connect_timeout(&address, ANSWER_TIMEOUT)?;
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+        stream.shutdown(Shutdown::Write)?;
+        io::copy(&mut stream, &mut io::sink())
+    };
+    visit().is_err_and(|error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
+}
+
+/// The packages restart the unit after an update, but nothing does so for a server that was started by hand.
+fn warning(server: &Server) -> Option<String> {
+    let program = fs::read_link(format!("/proc/{}/exe", server.pid()?)).ok()?;
+    let is_replaced = program.to_string_lossy().ends_with(" (deleted)");
+    is_replaced
+        .then(|| format!("{} was updated after its start; restart the server", server.software().program))
 }

@@ -1,6 +1,7 @@
 //! The shares of one server, as `shares.toml` records them. The server's configuration follows from this table alone.
 
 use std::num::NonZeroU16;
+use std::ops::Not;
 
 use anyhow::{Result, bail};
 use cairn_cli::exit::Usage;
@@ -31,7 +32,7 @@ pub struct Share {
     pub access: Access,
 }
 
-/// The settings of a share that only one protocol has.
+/// The settings of a share that only one protocol has. Later options are written only if set, so that 0.4.0 reads the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum Access {
@@ -43,11 +44,17 @@ pub enum Access {
         root_squash: bool,
         /// Whether clients must use a source port that only their root can have.
         privileged_port: bool,
+        /// Whether a user's groups come from this machine, instead of from the client.
+        #[serde(default, skip_serializing_if = "Not::not")]
+        manage_gids: bool,
     },
     /// A share of Samba.
     Smb {
         /// Who may log in.
         users: Vec<Account>,
+        /// Whether names that differ in case are different names.
+        #[serde(default, skip_serializing_if = "Not::not")]
+        case_sensitive: bool,
     },
 }
 
@@ -64,7 +71,36 @@ impl Share {
     pub fn users(&self) -> &[Account] {
         match &self.access {
             Access::Nfs { .. } => &[],
-            Access::Smb { users } => users.as_slice(),
+            Access::Smb { users, .. } => users.as_slice(),
+        }
+    }
+
+    /// Whether `other` is the same SMB share, apart from who may log in.
+    pub fn differs_only_in_users(&self, other: &Share) -> bool {
+        let mut same = self.clone();
+        let Access::Smb { users, .. } = &mut same.access else { return false };
+        *users = other.users().to_vec();
+        same == *other
+    }
+
+    /// Returns an option of this share that `new` omits. Whoever adds a user may not know the other options.
+    fn option_omitted_by(&self, new: &Share) -> Option<String> {
+        if self.read_only && !new.read_only {
+            return Some("--read-only".into());
+        }
+        if !self.clients.is_empty() && new.clients.is_empty() {
+            return Some(format!("--clients {}", joined(&self.clients, ",")));
+        }
+
+        match (&self.access, &new.access) {
+            (Access::Nfs { manage_gids: true, .. }, Access::Nfs { manage_gids: false, .. }) => {
+                Some("--manage-gids".into())
+            }
+            // Of two names that differ only in case, one would be out of reach.
+            (Access::Smb { case_sensitive: true, .. }, Access::Smb { case_sensitive: false, .. }) => {
+                Some("--case-sensitive".into())
+            }
+            _ => None,
         }
     }
 }
@@ -83,12 +119,21 @@ pub struct ShareTable {
     pub cluster_id: String,
     /// The name by which NFS clients recognize the server after a restart or a takeover.
     pub server: Name,
+    /// Whether Samba stores characters such as `:` as they are. A server that 0.4.0 has set up goes on storing the private
+    /// characters that clients send for them, because Samba would hide the existing files that have those.
+    #[serde(default)]
+    pub native_names: bool,
     /// Ordered by name.
     #[serde(default)]
     pub shares: Vec<Share>,
 }
 
 impl ShareTable {
+    /// Returns the table of a new server.
+    pub fn new(cluster_id: String, server: Name) -> ShareTable {
+        ShareTable { cluster_id, server, native_names: true, shares: Vec::new() }
+    }
+
     /// Parses the file, with the checks of [`ShareTable::insert`].
     pub fn parse(text: &str) -> Result<ShareTable> {
         let mut table: ShareTable = toml::from_str(text)?;
@@ -120,7 +165,7 @@ impl ShareTable {
             Access::Nfs { .. } if share.clients.is_empty() => {
                 bail!(Usage("an NFS share needs its clients; give --clients, such as 10.0.0.0/24".into()))
             }
-            Access::Smb { users } if users.is_empty() => {
+            Access::Smb { users, .. } if users.is_empty() => {
                 bail!(Usage("an SMB share needs its users; give --users, such as anna,@staff".into()))
             }
             _ => {}
@@ -133,15 +178,9 @@ impl ShareTable {
                     bail!("another id would make the file handles of {name} stale; give --id {id}");
                 }
 
-                // Whoever adds a user may not know the other options.
-                let advice = "repeat it, or run `cairn share rm` first to drop it";
-                if other.read_only && !share.read_only {
-                    bail!("the share {name} has the option --read-only; {advice}");
-                }
-                if !other.clients.is_empty() && share.clients.is_empty() {
+                if let Some(option) = other.option_omitted_by(&share) {
                     bail!(
-                        "the share {name} has the option --clients {}; {advice}",
-                        joined(&other.clients, ",")
+                        "the share {name} has the option {option}; repeat it, or run `cairn share rm` first to drop it"
                     );
                 }
             } else if name.as_str().eq_ignore_ascii_case(share.name.as_str()) {

@@ -27,7 +27,7 @@ fn share(line: &str) -> Result<Share> {
 }
 
 fn table(lines: &[&str]) -> Result<ShareTable> {
-    let mut table = ShareTable { cluster_id: "c".into(), server: Name::of_host("h1"), shares: Vec::new() };
+    let mut table = ShareTable::new("c".into(), Name::of_host("h1"));
     for line in lines {
         table.insert(share(line)?)?;
     }
@@ -50,6 +50,7 @@ fn bad_input_is_refused_with_its_cause() {
         ("nfs /a\"b --name a --clients ::1", "quote"),
         ("smb /a\nb --name a --users anna", "line break"),
         ("smb / --users anna", "give --name"),
+        ("rm smb /teams/web", "give the share's name"),
         ("smb /homes --users anna", "give --name"),
     ] {
         assert_has(&share(line).unwrap_err().to_string(), &[cause]);
@@ -62,7 +63,7 @@ fn bad_input_is_refused_with_its_cause() {
 
 #[test]
 fn an_export_admits_only_its_clients_and_squashes_root() {
-    let config = |line: &str| ganesha::config(Path::new("/d"), &table(&[line]).unwrap());
+    let config = |line: &str| ganesha::config(Path::new("/d"), &table(&[line]).unwrap(), "").unwrap();
     let usual = config("nfs /lab/a/ --clients 10.0.0.0/24,fd00::1");
     assert_has(&usual, &["Path = \"/d/mount/lab/a\";", "Pseudo = \"/a\";", "\"/d/mount/.nfs/h1\""]);
     assert_has(&usual, &["Access_Type = None;", "Clients = 10.0.0.0/24, fd00::1;", "Access_Type = RW;"]);
@@ -71,6 +72,62 @@ fn an_export_admits_only_its_clients_and_squashes_root() {
     let other = config("nfs / --name all --clients ::1 --read-only --no-root-squash --insecure --id 7");
     assert_has(&other, &["Path = \"/d/mount\";", "Export_Id = 7;", "Access_Type = RO;"]);
     assert_has(&other, &["Squash = no_root_squash;", "PrivilegedPort = false;"]);
+}
+
+#[test]
+fn groups_come_from_the_server_only_on_request() {
+    let config = |line: &str| ganesha::config(Path::new("/d"), &table(&[line]).unwrap(), "").unwrap();
+    assert!(!config("nfs /a --clients ::1").contains("Manage_Gids ="));
+    assert_has(&config("nfs /a --clients ::1 --manage-gids"), &["Manage_Gids = true;"]);
+}
+
+#[test]
+fn a_local_lease_leaves_the_records_of_clients_in_the_cluster() {
+    let table = table(&["nfs /a --clients ::1"]).unwrap();
+    let config = ganesha::config(Path::new("/d"), &table, "NFSv4 { Lease_Lifetime = 7; }").unwrap();
+
+    assert_has(&config, &["RecoveryRoot = \"/d/mount/.nfs/h1\";\n    Lease_Lifetime = 7;\n}"]);
+    assert_eq!(["NFSv4", "Lease_Lifetime"].map(|word| config.matches(word).count()), [1, 1]);
+}
+
+#[test]
+fn the_defaults_of_samba_precede_the_local_configuration() {
+    let config = samba::config(Path::new("/d"), None, &table(&["smb /a --users anna"]).unwrap());
+    let (defaults, sections) = config.split_once("include = /d/local.conf").unwrap();
+
+    for key in ["vfs objects", "oplocks", "strict sync", "shadow:", "fruit:", "domain.conf"] {
+        assert!(defaults.contains(key) && !sections.contains(key), "{key} in {config}");
+    }
+}
+
+#[test]
+fn only_a_change_of_users_spares_the_other_clients() {
+    let old = share("smb /a --users anna").unwrap();
+    assert!(old.differs_only_in_users(&share("smb /a --users ben").unwrap()));
+
+    for option in ["--read-only", "--clients ::1", "--case-sensitive"] {
+        assert!(!old.differs_only_in_users(&share(&format!("smb /a --users ben {option}")).unwrap()));
+    }
+}
+
+#[test]
+fn a_share_without_later_options_has_the_format_of_0_4_0() {
+    let text = table(&["nfs /a --clients ::1", "smb /b --users anna"]).unwrap().text().unwrap();
+    assert!(!text.contains("manage_gids") && !text.contains("case_sensitive"), "{text}");
+
+    let later =
+        table(&["nfs /a --clients ::1 --manage-gids", "smb /b --users anna --case-sensitive"]).unwrap();
+    assert_eq!(ShareTable::parse(&later.text().unwrap()).unwrap(), later);
+}
+
+#[test]
+fn a_server_of_0_4_0_keeps_its_encoding_of_names() {
+    let config = |table: &ShareTable| samba::config(Path::new("/d"), None, table);
+    let mut old = ShareTable::parse("cluster_id = 'c'\nserver = 'h1'").unwrap();
+    old.insert(share("smb /a --users anna").unwrap()).unwrap();
+
+    assert_has(&config(&old), &["fruit:encoding = private"]);
+    assert_has(&config(&table(&["smb /a --users anna"]).unwrap()), &["fruit:encoding = native"]);
 }
 
 #[test]
@@ -104,6 +161,12 @@ fn a_repeated_command_drops_no_restriction_by_omission() {
     ] {
         assert_has(&table(&[first, line]).unwrap_err().to_string(), &[cause]);
     }
+    for (line, option) in
+        [("nfs /a --clients ::1", "--manage-gids"), ("smb /a --users anna", "--case-sensitive")]
+    {
+        assert_has(&table(&[&format!("{line} {option}"), line]).unwrap_err().to_string(), &[option]);
+    }
+
     let complete = "smb /a --users anna,bob --read-only --clients 10.0.0.0/24";
     assert_eq!(table(&[first, complete]).unwrap(), table(&[complete]).unwrap());
 }
