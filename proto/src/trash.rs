@@ -227,7 +227,7 @@ mod tests {
     fn a_tree_stands_alone_despite_a_journal_and_a_placeholder() {
         let tree = Removal { files: 5, ..removal(2, 2, "/d/") };
         assert_eq!(numbers(&[removal(1, 1, "/d/journal"), tree, removal(3, 3, "/d/")]), [2]);
-        assert_eq!(numbers(&[]), []);
+        assert!(numbers(&[]).is_empty());
     }
 
     #[test]
