@@ -53,6 +53,7 @@ macro_rules! scenarios {
             name: stringify!($script),
             script: |stage| Box::pin(async move {
                 actor::await_servers(&stage).await?;
+                trash::keep_no_names(&stage).await?;
                 $module::$script(&stage).await
             }),
         }),*]

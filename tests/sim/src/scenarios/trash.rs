@@ -139,6 +139,14 @@ pub(super) async fn await_repair(client: &Actor, is_reached: fn(&fs::RepairInfo)
     }
 }
 
+/// Makes removals permanent. The trash would hide what most scripts are about: the fate of a removed file's chunks.
+pub(super) async fn keep_no_names(stage: &Stage) -> Outcome {
+    let client = Actor::new(stage).await?;
+    let ask = fs::ChangeSetting { name: UNLINKS_SETTING.into(), value: Some(0), uid: None };
+    client.change_setting(&root(), ask).await?;
+    Ok(client.close().await?)
+}
+
 /// Has the trash keep files of any age.
 pub(super) async fn keep_new_files(client: &Actor) -> Outcome {
     client.set_trash(&root(), 86_400 * SECOND_NS).await?;
