@@ -234,13 +234,13 @@ mod tests {
     fn a_directory_that_was_emptied_first_has_all_removals_back_to_a_pause() {
         let parts = [
             removal(1, 1, "/d/old"),
-            removal(2, 3, "/d/confirmed"),
+            removal(15, 3, "/d/confirmed"),
             removal(30, 2, "/d/a"),
             removal(31, 3, "/d/b"),
             removal(60, 4, "/d/"),
             removal(61, 5, "/d/"),
         ];
-        assert_eq!(numbers(&parts), [60, 31, 30, 2]);
+        assert_eq!(numbers(&parts), [60, 31, 30, 15]);
     }
 
     #[test]
