@@ -85,7 +85,7 @@ async fn add(
     // Work out the new table.
     let lock = server.lock()?;
     let mut old = server.table()?;
-    let mut table = table_to_change(old.as_ref(), client.cluster().cluster_id())?;
+    let mut table = table_to_change(server, old.as_ref(), client.cluster().cluster_id())?;
     cairn_cli::role::set(&mut table.server, server_name);
     table.insert(share.clone())?;
     let mount = Mount::of(server, &share.name);
@@ -138,14 +138,14 @@ async fn add(
     report(server, &table, share)
 }
 
-fn table_to_change(old: Option<&ShareTable>, cluster_id: String) -> Result<ShareTable> {
+fn table_to_change(server: &Server, old: Option<&ShareTable>, cluster_id: String) -> Result<ShareTable> {
     match old {
         Some(old) if old.cluster_id == cluster_id => Ok(old.clone()),
         Some(old) => bail!(
             "this machine has shares of another cluster, {}; run `cairn share rm` first",
             old.cluster_id
         ),
-        None => Ok(ShareTable::new(cluster_id, Name::of_host(&host_name()))),
+        None => server.empty_table(cluster_id, Name::of_host(&host_name())),
     }
 }
 

@@ -1,6 +1,10 @@
 //! The configuration of Samba.
 
+use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Result, ensure};
 
 use super::server::{LOCAL_CONFIG, Software};
 use super::table::{Access, HEADER, Share, ShareTable};
@@ -33,6 +37,7 @@ pub const DOMAIN_CONFIG: &str = "domain.conf";
 /// - With NFS entries in ACLs, macOS would set modes by its umask, and take a team's access away.
 /// - A veto of `._` files would fail the extraction of archives that have them.
 const SHARE_DEFAULTS: &str = "\
+invalid users = root
 create mask = 0764
 directory mask = 0775
 strict sync = yes
@@ -88,12 +93,40 @@ include = {local}
     )
 }
 
+/// Fails if Samba cannot load the local configuration in `dir`. A running server would keep its previous users, and refuse new
+/// connections.
+pub fn check_local(dir: &Path) -> Result<()> {
+    let path = dir.join(LOCAL_CONFIG);
+    ensure!(
+        !fs::read(&path).is_ok_and(|text| text.starts_with("\u{feff}".as_bytes())),
+        "cannot use {}: Samba ignores a line with a byte order mark; save the file without one",
+        path.display()
+    );
+
+    // Its exit code also depends on the machine's own directories. Without Samba's tools, no server runs either.
+    let mut command = Command::new("testparm");
+    let Ok(output) = command.arg("--suppress-prompt").arg(&path).stdin(Stdio::null()).output() else {
+        return Ok(());
+    };
+
+    let said = String::from_utf8_lossy(&output.stderr);
+    let cause = said.lines().rev().filter(|line| !line.is_empty()).nth(1).unwrap_or("Samba cannot load it");
+    ensure!(
+        !output.stdout.is_empty() || !path.exists(),
+        "cannot use {}: {cause}; correct it, and check it with `testparm`",
+        path.display()
+    );
+    Ok(())
+}
+
 /// Has only what the command decides, since a parameter here beats the local configuration.
 ///
 /// Samba has made the share unavailable if the local configuration has a section for it, which lacks the path.
 fn section(dir: &Path, share: &Share) -> Option<String> {
     let Access::Smb { users, case_sensitive } = &share.access else { return None };
     let case = if *case_sensitive { "case sensitive = yes\n" } else { "" };
+    // The users in this list could write despite `read only`.
+    let writers = if share.read_only { "write list =\n" } else { "" };
     let hosts = match share.clients.as_slice() {
         [] => String::new(),
         clients => format!("hosts allow = {}\nhosts deny = ALL\n", joined(clients, " ")),
@@ -108,8 +141,7 @@ root preexec close = yes
 read only = {read_only}
 guest ok = no
 valid users = {users}
-invalid users = root
-{hosts}{case}",
+{writers}{hosts}{case}",
         name = share.name,
         point = mount_point(dir, &share.name).display(),
         read_only = if share.read_only { "yes" } else { "no" },

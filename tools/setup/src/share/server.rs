@@ -193,10 +193,20 @@ impl Server {
 
     /// Reads its shares; `None` if it has none.
     pub fn table(&self) -> Result<Option<ShareTable>> {
+        Ok(self.recorded_table()?.filter(|table| !table.shares.is_empty()))
+    }
+
+    /// Returns a table without shares for a cluster. It keeps the encoding of names that the server has had in that cluster.
+    pub fn empty_table(&self, cluster_id: String, server: Name) -> Result<ShareTable> {
+        let former = self.recorded_table()?.filter(|former| former.cluster_id == cluster_id);
+        let native_names = former.is_none_or(|former| former.native_names);
+        Ok(ShareTable { native_names, ..ShareTable::new(cluster_id, server) })
+    }
+
+    fn recorded_table(&self) -> Result<Option<ShareTable>> {
         let path = self.dir.join(TABLE);
         let Some(text) = read_if_exists(&path)? else { return Ok(None) };
-        let table = ShareTable::parse(&text).with_context(|| format!("cannot read {}", path.display()))?;
-        Ok((!table.shares.is_empty()).then_some(table))
+        ShareTable::parse(&text).map(Some).with_context(|| format!("cannot read {}", path.display()))
     }
 
     /// Writes the configuration for these shares, and returns whether it has changed.
@@ -207,6 +217,10 @@ impl Server {
                 &local,
                 "# Your own settings for this server. `cairn share` never changes them.\n",
             )?;
+        }
+
+        if self.protocol == Protocol::Smb {
+            samba::check_local(&self.dir)?;
         }
 
         let text = match self.protocol {

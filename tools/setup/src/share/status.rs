@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::args::{DIR_VARIABLE, Ls};
 use super::mount::Mount;
+use super::samba;
 use super::server::{Protocol, SYSTEM_DIR, Server};
 use super::server_name::ServerName;
 use super::table::{Access, Share, ShareTable};
@@ -147,6 +148,9 @@ fn check(server: &Server, table: &ShareTable, share: &Share) -> Result<()> {
     let mount = Mount::of(server, &share.name);
     ensure!(mount.is_up(), "{} is not mounted", mount.point.display());
     server.check_startable()?;
+    if server.protocol == Protocol::Smb {
+        samba::check_local(&server.dir)?;
+    }
 
     // Only root can read the record of a name.
     let has_record = server.protocol == Protocol::Nfs && geteuid().is_root();

@@ -131,12 +131,46 @@ fn a_server_of_0_4_0_keeps_its_encoding_of_names() {
 }
 
 #[test]
+fn a_server_of_0_4_0_keeps_its_encoding_after_its_last_share() {
+    let top = tempfile::tempdir().unwrap();
+    let server = Server::new(top.path(), Protocol::Smb).unwrap();
+    fs::create_dir(&server.dir).unwrap();
+    server.apply(&ShareTable::parse("cluster_id = 'c'\nserver = 'h1'").unwrap(), None).unwrap();
+
+    let is_native =
+        |cluster: &str| server.empty_table(cluster.into(), Name::of_host("h1")).unwrap().native_names;
+    assert_eq!([is_native("c"), is_native("other")], [false, true]);
+}
+
+#[test]
+fn a_local_configuration_that_samba_misreads_changes_no_share() {
+    let top = tempfile::tempdir().unwrap();
+    let server = Server::new(top.path(), Protocol::Smb).unwrap();
+    fs::create_dir(&server.dir).unwrap();
+    let refusal = |local: &str| {
+        fs::write(server.dir.join(LOCAL_CONFIG), local).unwrap();
+        server.apply(&table(&["smb /a --users anna"]).unwrap(), None).unwrap_err().to_string()
+    };
+
+    assert_has(&refusal("\u{feff}server smb encrypt = required\n"), &["byte order mark"]);
+    if programs::find("testparm").is_some() {
+        assert_has(&refusal("map archive = no # a comment\n"), &["value is not boolean"]);
+    }
+    assert!(server.table().unwrap().is_none());
+}
+
+#[test]
 fn an_smb_share_needs_a_login_and_its_mount() {
     let table = table(&["smb /%U/a --users anna,@staff --clients 10.0.0.0/24 --read-only"]).unwrap();
     let config = samba::config(Path::new("/d"), None, &table);
     assert_has(
         &config,
-        &["\nguest ok = no\n", "\nvalid users = \"anna\" \"+staff\"\n", "\nread only = yes\n"],
+        &[
+            "\nguest ok = no\n",
+            "\nvalid users = \"anna\" \"+staff\"\n",
+            "\nread only = yes\n",
+            "\nwrite list =\n",
+        ],
     );
     assert_has(
         &config,
