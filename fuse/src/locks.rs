@@ -272,6 +272,14 @@ impl Locks {
         self.held().values().find(|held| held.exclusive().is_some()).map(|held| held.session)
     }
 
+    /// Whether a program holds an exclusive lock on such a range of any file.
+    pub(crate) fn has_exclusive(&self, program: Program, fits: impl Fn(&LockRange) -> bool) -> bool {
+        let all = self.held();
+        let mut own =
+            all.values().filter(|held| held.programs.contains(&program)).flat_map(|held| &held.ranges);
+        own.any(|range| range.mode() == LockMode::Exclusive && fits(range))
+    }
+
     /// Returns the handles through which programs hold exclusive locks in a session, each with those programs.
     pub(crate) fn exclusive_in(&self, session: u64) -> Vec<(u64, BTreeSet<Program>)> {
         let all = self.held();

@@ -1,8 +1,11 @@
 //! Names the process that removes a file, so that the trash can tell `rm -r` from what other programs remove in that tree.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::sync::LazyLock;
 
 use cairn_proto::checksum::crc32c;
+use cairn_proto::fs::LockRange;
 
 use crate::credentials::Caller;
 use crate::mount_state::MountState;
@@ -10,13 +13,35 @@ use crate::programs::Program;
 
 /// The remover of a process that is not known, or is a file server.
 const UNKNOWN: u64 = 0;
+/// Sets SQLite apart from the program that it is a part of. No process ID has this bit.
+const SQLITE: u64 = 1 << 31;
 
-/// Returns the `remover` for a caller. It has no state of the mount, so it outlasts a handover to another process.
-pub(crate) fn of(caller: Caller, mount: &MountState) -> u64 {
-    static MACHINE: LazyLock<u32> =
-        LazyLock::new(|| crc32c(&std::fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default()));
+/// The ends of the names of the files that SQLite keeps beside a database.
+const JOURNAL_SUFFIXES: [&[u8]; 3] = [b"-journal", b"-wal", b"-shm"];
+/// The bytes of a database at which the lock of a writer begins: SQLite's "pending" and "reserved" bytes.
+const WRITER_LOCK_STARTS: [u64; 2] = [0x4000_0000, 0x4000_0001];
+
+/// Returns the `remover` of a name. It outlasts a handover of the mount to another process.
+pub(crate) fn of(caller: Caller, name: &[u8], mount: &MountState) -> u64 {
+    static PID_SPACE: LazyLock<u32> = LazyLock::new(pid_space);
 
     let program = Program::of(caller);
     let process = program.process().filter(|_| !mount.is_file_server(program));
-    process.map_or(UNKNOWN, |process| u64::from(*MACHINE) << 32 | u64::from(process))
+    let remover = process.map_or(UNKNOWN, |process| u64::from(*PID_SPACE) << 32 | u64::from(process));
+
+    if ends_transaction(program, name, mount) { remover | SQLITE } else { remover }
+}
+
+/// Tells the process IDs of this mount from those of other machines and containers.
+fn pid_space() -> u32 {
+    let boot = fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let namespace = fs::metadata("/proc/self/ns/pid").map_or(0, |found| found.ino());
+    crc32c(&[&boot[..], &namespace.to_le_bytes()].concat())
+}
+
+/// Whether SQLite itself removes its journal. If that came back with the tree, it would undo what was committed.
+fn ends_transaction(program: Program, name: &[u8], mount: &MountState) -> bool {
+    let is_writers = |range: &LockRange| WRITER_LOCK_STARTS.contains(&range.start);
+    JOURNAL_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+        && mount.locks.has_exclusive(program, is_writers)
 }

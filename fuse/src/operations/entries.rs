@@ -127,8 +127,8 @@ impl MountState {
     /// Removes a name of anything but a directory.
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let lost = self.lost_inode_at(child(name)?).await;
-        let removed =
-            self.cluster.unlink_for(&self.cred(caller), child(name)?, remover::of(caller, self)).await;
+        let remover = remover::of(caller, name.1, self);
+        let removed = self.cluster.unlink_for(&self.cred(caller), child(name)?, remover).await;
         self.note_indirect_change();
         if removed.is_ok() {
             self.cache.dentries.moved(name, None);
@@ -142,7 +142,7 @@ impl MountState {
     pub(crate) async fn rmdir(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let lost = self.lost_inode_at(child(name)?).await;
         let (cred, at) = (self.cred(caller), child(name)?);
-        let remover = remover::of(caller, self);
+        let remover = remover::of(caller, name.1, self);
         let rmdir = || self.cluster.rmdir_for(&cred, at.clone(), remover);
         let removed = self.cluster.despite_drafts(&cred, &at, rmdir).await;
         self.note_indirect_change();
