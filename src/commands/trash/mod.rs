@@ -1,6 +1,7 @@
 //! `cairn trash`: removed files, until they are deleted for good.
 
 mod item;
+mod lost_data;
 mod restore;
 
 use std::slice;
@@ -23,6 +24,9 @@ use serde_json::json;
 use crate::names::Names;
 use item::{Item, Stored, find, selection, with_removals};
 pub use restore::{Restore, restore};
+
+/// Maximum number of names of one item that are printed.
+const MAX_REPORTED: usize = 20;
 
 /// Nanoseconds in a millisecond.
 const MS: i64 = 1_000_000;

@@ -14,9 +14,7 @@ use cairn_proto::trash::{self, OPT_OUT_XATTR};
 use clap::Args;
 
 use super::item::{Item, Stored, find, selection};
-
-/// Maximum number of names of one item that are printed.
-const MAX_REPORTED: usize = 20;
+use super::{MAX_REPORTED, lost_data};
 
 /// Arguments of `cairn trash restore`.
 #[derive(Args)]
@@ -144,13 +142,16 @@ impl Restoring<'_> {
         for removal in removals {
             let path = ClusterPath::new(&removal.path);
             let rest = self.item.path.way_to(&path).unwrap_or_default();
-            let to = self.to.as_ref().map(|to| if rest.is_empty() { to.clone() } else { to.below(rest) });
+            let moved = self.to.as_ref().map(|to| if rest.is_empty() { to.clone() } else { to.below(rest) });
 
             // After `rm d/*`, no removal makes the chosen directory.
-            let parents = self.args.parents || (to.is_some() && !rest.is_empty());
-            let to = to.map(|to| to.as_bytes().to_vec()).unwrap_or_default().into();
+            let parents = self.args.parents || (moved.is_some() && !rest.is_empty());
+            let to = moved.as_ref().map(|to| to.as_bytes().to_vec()).unwrap_or_default().into();
             let request = RestoreRemoved { names: Some(selection(removal)), to, parents };
             let done = self.client.cluster().restore_removed(self.client.cred(), request).await?;
+            if done.bytes > 0 {
+                lost_data::report(self.client, moved.as_ref().unwrap_or(&path)).await;
+            }
 
             sum.names += done.names;
             sum.bytes += done.bytes;
@@ -192,7 +193,7 @@ impl Restoring<'_> {
         );
         if let Some(newest) = others.iter().max_by_key(|part| part.last) {
             self.client.report.note(format!(
-                "{}: the trash keeps {} from there that other commands had removed before, last {}; see `cairn trash ls`",
+                "{}: the trash keeps {} from there that other commands had removed before, last {}; to get them too, repeat this with --merge",
                 self.item.path,
                 output::entries(others.iter().map(|part| part.names).sum()),
                 ClusterPath::new(&newest.path),
@@ -243,6 +244,8 @@ async fn restore_moved(client: &Client, request: RestoreFromTrash) -> Result<(),
     } else {
         client.report.note(format!("{path} is back"));
     }
+
+    lost_data::report(client, &path).await;
     Ok(())
 }
 

@@ -163,6 +163,47 @@ fn a_repository_and_a_database_that_were_just_in_use_come_back_whole() {
     );
 }
 
+/// Commits a row to a database in each journal mode, and removes their directory.
+const SQLITE_REMOVER: &str = r#"
+import os, shutil, sqlite3
+os.mkdir("d")
+for mode in "wal", "delete":
+    db = sqlite3.connect(f"d/{mode}.db", isolation_level=None)
+    db.executescript(f"pragma journal_mode={mode}; create table t(x); insert into t values (1)")
+    db.close()
+shutil.rmtree("d")
+"#;
+
+#[test]
+fn a_program_that_removes_its_own_databases_gets_no_journals_back() {
+    if !is_installed("python3") {
+        return;
+    }
+    let Some((cluster, point)) = mounted(&[]) else { return };
+    cluster.ok(&["config", "unset", "trash_min_age_ms"]);
+    shell(&point, &format!("python3 -c '{SQLITE_REMOVER}'"));
+
+    cluster.ok(&["trash", "restore", "/d"]);
+    assert_eq!(cluster.ok(&["ls", "/d"]), "delete.db\nwal.db\n");
+}
+
+#[test]
+fn a_restore_fails_if_the_replicas_were_lost_in_the_trash() {
+    let Some((cluster, point)) = mounted(&["--dead-after", "3"]) else { return };
+    shell(&point, "mkdir moved unlinked; echo x | tee moved/f unlinked/f; sync */f; rm -r unlinked");
+    cluster.ok(&["rm", "-r", "/moved"]);
+
+    ["dn1", "dn2", "dn3", "dn4"].into_iter().for_each(|datanode| cluster.kill(datanode));
+    cluster.wait_for("all datanodes are dead", |status| {
+        status["datanodes"].as_array().unwrap().iter().all(|node| node["liveness"] == "dead")
+    });
+
+    for tree in ["/moved", "/unlinked"] {
+        let report = cluster.fails(&["trash", "restore", tree]);
+        assert!(report.contains(&format!("{tree}/f: incomplete: no datanode has")), "{report}");
+    }
+}
+
 #[test]
 fn a_directory_that_was_emptied_first_gets_no_journal_back() {
     let Some((cluster, point)) = mounted(&[]) else { return };
