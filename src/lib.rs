@@ -225,6 +225,7 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Snapshot(Snapshot::Rm(on)) => {
             verb!("snapshot rm", on, snapshot::remove)
         }
+        Command::Snapshot(Snapshot::Lock(on)) => verb!("snapshot lock", on, snapshot::lock),
         Command::Snapshot(Snapshot::Diff(on)) => {
             verb!("snapshot diff", on, snapshot::diff)
         }

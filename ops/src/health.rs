@@ -349,6 +349,11 @@ fn space_low(fs: &fs::FsStats, status: &fs::ClusterStatus) -> String {
     if fs.kept_bytes >= 1 << 20 {
         text += &format!("; snapshots alone keep {} (`cairn snapshot`)", size(fs.kept_bytes));
     }
+    if let Some(locks) = status.snapshot_locks.filter(|locks| locks.bytes >= 1 << 20) {
+        let locked = counted(locks.snapshots, "locked snapshot");
+        let wait = crate::events::span(locks.first_ends_in_ns);
+        text += &format!("; {} is in {locked}, and the first lock ends in {wait}", size(locks.bytes));
+    }
     let foreign =
         |node: &&fs::DatanodeInfo| node.capacity.saturating_sub(node.used).saturating_sub(node.available);
     // A smaller share can be the overhead of the local file system.

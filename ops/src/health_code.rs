@@ -148,6 +148,9 @@ codes! {
     /// No TLS connection to a namenode comes about.
     TlsFails => "TLS_FAILS",
         "Use a certificate of this cluster's authority, or none if the cluster has no TLS.";
+    /// Snapshots are locked in a cluster without TLS.
+    LocksNeedTls => "LOCKS_NEED_TLS",
+        "Turn on TLS; without it, any client can act as an administrator.";
     /// The addresses lead to namenodes of different clusters.
     ClustersMixed => "CLUSTERS_MIXED",
         "Name only namenodes of one cluster.";

@@ -159,3 +159,5 @@ pub const MAX_COMMIT_RECORDS: usize = 256;
 pub const MAX_SCHEDULES: usize = 1024;
 /// Maximum number of snapshots or backups that one schedule keeps.
 pub const MAX_SCHEDULE_KEEP: u32 = 1000;
+/// Maximum time for which a snapshot is locked, in milliseconds: 100 years.
+pub const MAX_SNAPSHOT_LOCK_MS: u64 = 36_525 * 86_400_000;

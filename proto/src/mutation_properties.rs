@@ -215,10 +215,11 @@ impl Op {
             Op::CreateSnapshot(_) => row(Change, Grows, Unfenced, Files, Paths),
             Op::RemoveSnapshot(_) => row(Change, Exempt, Unfenced, Files, Paths),
             Op::RenameSnapshot(_) => row(Change, Exempt, Unfenced, Files, Paths),
+            Op::LockSnapshot(_) => row(Administration, Exempt, Unfenced, Admin, Cluster),
             Op::ChangeMirror(_) => row(Change, Exempt, Unfenced, Files, Cluster),
 
             // Settings.
-            Op::SetSchedule(request) if request.at.is_some() => {
+            Op::SetSchedule(request) if request.at.is_some() && request.lock_ms.is_none() => {
                 row(Administration, Exempt, Unfenced, Files, Paths)
             }
             Op::SetSchedule(_) => row(Administration, Exempt, Unfenced, Admin, Cluster),

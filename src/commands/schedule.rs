@@ -11,7 +11,7 @@ use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_cli::timeouts::millis;
 use cairn_engine::fs;
-use cairn_proto::limits::{LEVEL_0_2, MAX_SCHEDULE_KEEP};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_5, MAX_SCHEDULE_KEEP};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -23,6 +23,12 @@ pub struct SnapshotSchedule {
     directory: Option<ClusterPath>,
     #[command(flatten)]
     change: Change,
+    /// Keep everybody from removing each snapshot for this time, as 2d (administrators only)
+    #[arg(long, value_name = "TIME", requires = "keep", value_parser = output::parse_span)]
+    lock: Option<Duration>,
+    /// Change or end a schedule that locks, so that it locks no further snapshots (administrators only)
+    #[arg(long, conflicts_with_all = ["lock", "json"])]
+    break_lock: bool,
 }
 
 /// Arguments of `cairn metadata schedule`.
@@ -69,11 +75,24 @@ impl Change {
 pub async fn snapshots(client: Client, args: SnapshotSchedule) -> Result<()> {
     let request = args.change.request()?;
     require_level(&client).await?;
+
+    let lock_ms = args.lock.map(millis).or(args.break_lock.then_some(0));
+    if lock_ms.is_some() && client.cluster().fs_stats().await?.feature_level < LEVEL_0_5 {
+        bail!("the cluster has no locks yet: upgrade its namenodes, then run `cairn admin finalize-upgrade`");
+    }
+
     match (request, &args.directory) {
+        (None, _) if args.break_lock => {
+            bail!(Usage("--break-lock needs --off, or --every and --keep".into()))
+        }
         (Some(_), None) => bail!(Usage("name the directory".into())),
         (Some(request), Some(directory)) => {
-            let op = fs::mutation::Op::SetSchedule(fs::SetSchedule { at: Some(directory.node()), ..request });
-            client.cluster().mutate(client.cred(), op).await.at(directory)?;
+            let request = fs::SetSchedule { at: Some(directory.node()), lock_ms, ..request };
+            client
+                .cluster()
+                .mutate(client.cred(), fs::mutation::Op::SetSchedule(request))
+                .await
+                .at(directory)?;
             Ok(())
         }
         (None, directory) => {
@@ -129,7 +148,11 @@ fn list(client: &Client, found: &[fs::ScheduleInfo], as_json: bool, example: &st
         return Ok(());
     }
     let time = |ns: i64| if ns == 0 { "never".into() } else { output::local_time(ns, false) };
-    let mut table = Table::new(&[">Every", ">Keep", "Last", "Next", "Of"]);
+    let has_locks = found.iter().any(|info| info.lock_ms != 0);
+    let mut table = match has_locks {
+        true => Table::new(&[">Every", ">Keep", "Last", "Next", "Of", ">Lock"]),
+        false => Table::new(&[">Every", ">Keep", "Last", "Next", "Of"]),
+    };
     for info in found {
         let next = if info.overdue { "overdue".into() } else { time(info.next_ns) };
         let of = if info.directory == 0 {
@@ -137,7 +160,11 @@ fn list(client: &Client, found: &[fs::ScheduleInfo], as_json: bool, example: &st
         } else {
             output::path(&ClusterPath::new(&info.path))
         };
-        table.row(vec![output::span(info.every_ms), info.keep.to_string(), time(info.done_ns), next, of]);
+        let mut row = vec![output::span(info.every_ms), info.keep.to_string(), time(info.done_ns), next, of];
+        row.extend(
+            has_locks.then(|| if info.lock_ms == 0 { "-".into() } else { output::span(info.lock_ms) }),
+        );
+        table.row(row);
     }
     let mut out = output::stdout();
     write!(out, "{}", table.render(0))?;
@@ -160,6 +187,7 @@ fn value(info: &fs::ScheduleInfo) -> Value {
     json!({
         "directory": (info.directory != 0).then(|| String::from_utf8_lossy(&info.path)),
         "every_ms": info.every_ms, "keep": info.keep, "last_ns": Some(info.done_ns).filter(|ns| *ns != 0),
+        "lock_ms": Some(info.lock_ms).filter(|ms| *ms != 0),
         "next_ns": info.next_ns, "overdue": info.overdue, "backups": info.backups.iter().map(backup).collect::<Vec<_>>(),
     })
 }

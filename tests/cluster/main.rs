@@ -76,6 +76,7 @@ mod short_chains;
 mod short_circuit;
 mod silent_datanode;
 mod slow_links;
+mod snapshot_locks;
 mod snapshots;
 mod startup_files;
 mod status;

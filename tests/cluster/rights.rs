@@ -60,6 +60,9 @@ fn stream_calls() -> Vec<(String, call::Kind)> {
         "SetSchedule(directory)",
         mutating(mutation::Op::SetSchedule(fs::SetSchedule { at, ..Default::default() })),
     );
+    let unlocking =
+        fs::SetSchedule { at: Some(fs::NodeRef::default()), lock_ms: Some(0), ..Default::default() };
+    add("SetSchedule(lock)", mutating(mutation::Op::SetSchedule(unlocking)));
     for name in [HDFS_KEY, HDFS_TOKEN, S3_SECRET] {
         add("GetXattr(secret)", asking(query::Op::GetXattr(fs::GetXattr { at: None, name: name.into() })));
         let access = fs::AccessWithXattr { access: None, name: name.into() };

@@ -30,6 +30,11 @@ impl Store {
             let why = format!("{:?} has the snapshot {:?}", path(&kept.path), path(&kept.name));
             return Err(ErrorCode::Busy.because(why));
         }
+        let is_locked = |it: &fs::SnapshotInfo| it.locked_until_ns != 0;
+        if schedules.iter().any(|it| it.lock_ms != 0) || own.iter().any(is_locked) {
+            let why = "it has locked snapshots; have an administrator end its schedule, and wait for the locks to end";
+            return Err(ErrorCode::Busy.because(why));
+        }
         // The schedules end last: only they tell a repeated call which snapshots it may remove.
         for snapshot in own {
             if_exists(cluster.remove_snapshot(cred, at(snapshot.directory), snapshot.name).await)?;

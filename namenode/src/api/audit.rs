@@ -86,6 +86,7 @@ fn named_user(op: &mutation::Op) -> Option<u32> {
     match op {
         Op::ChangeSetting(request) => request.uid,
         Op::SetSchedule(request) => request.uid,
+        Op::LockSnapshot(request) => request.uid,
         Op::AcceptRestore(request) => request.uid,
         Op::SetQuota(request) => request.uid,
         Op::SetUserLimit(request) => request.uid,
@@ -166,6 +167,9 @@ fn changes(op: &mutation::Op) -> Vec<Change> {
             &request.at,
             format!("{}/{}", name(&request.name), name(&request.new_name)),
         ),
+        Op::LockSnapshot(request) => {
+            with("lock_snapshot", &request.at, format!("{}/lock_ms={}", name(&request.name), request.lock_ms))
+        }
         Op::ChangeMirror(request) => {
             let step = request.step.as_ref().map_or("", |step| match step {
                 change_mirror::Step::Claim(_) => "claim",
@@ -176,7 +180,12 @@ fn changes(op: &mutation::Op) -> Vec<Change> {
             with("change_mirror", &request.at, step.into())
         }
         Op::SetSchedule(request) => {
-            with("set_schedule", &request.at, format!("every_ms={} keep={}", request.every_ms, request.keep))
+            let lock = request.lock_ms.map(|lock_ms| format!(" lock_ms={lock_ms}")).unwrap_or_default();
+            with(
+                "set_schedule",
+                &request.at,
+                format!("every_ms={} keep={}{lock}", request.every_ms, request.keep),
+            )
         }
         Op::AcceptRestore(_) => one("accept_restore", &None),
         Op::SetTrash(request) => change(

@@ -71,7 +71,7 @@ fn is_administrative(kind: &call::Kind) -> bool {
         call::Kind::Mutation(write) => {
             let op = write.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
             match op {
-                Some(Op::SetSchedule(request)) => request.at.is_none(),
+                Some(Op::SetSchedule(request)) => request.at.is_none() || request.lock_ms.is_some(),
                 op => matches!(
                     op,
                     Some(
@@ -79,6 +79,7 @@ fn is_administrative(kind: &call::Kind) -> bool {
                             | Op::SetTrash(_)
                             | Op::ChangeSetting(_)
                             | Op::AcceptRestore(_)
+                            | Op::LockSnapshot(_)
                             | Op::SetUserLimit(_)
                     )
                 ),

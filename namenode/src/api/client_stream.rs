@@ -318,6 +318,7 @@ async fn handle_batch(
                     Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
                     Some(mutation::Op::SetUserLimit(change)) => change.uid = uid,
                     Some(mutation::Op::SetSchedule(change)) => change.uid = uid,
+                    Some(mutation::Op::LockSnapshot(change)) => change.uid = uid,
                     Some(mutation::Op::AcceptRestore(change)) => change.uid = uid,
                     Some(mutation::Op::SetQuota(change)) => change.uid = uid,
                     _ => {}

@@ -4,7 +4,8 @@ use cairn_metadata::settings::{DEFAULT_TRASH_KEEP_MS, TRASH_KEEP_MS};
 use cairn_proto::control::MutationCall;
 use cairn_proto::fs::{
     AllocateChunk, ApplyDelegatedOps, Command, CommitExtents, CreateFile, CreateSnapshot, Cred, FileCommit,
-    Mutation, NodeRef, RemoveSnapshot, Tiering, Transaction, clone_range, file_commit, mutation,
+    LockSnapshot, Mutation, NodeRef, RemoveSnapshot, Tiering, Transaction, clone_range, file_commit,
+    mutation,
 };
 use cairn_proto::limits::{
     MAX_ATIME_UPDATES, MAX_CLIENT_NAME, MAX_CLOSED_INODES, MAX_COMMIT_EXTENTS, MAX_DELEGATED_OPS, MAX_NAME,
@@ -103,7 +104,9 @@ fn check(op: &mutation::Op) -> Result<()> {
         Op::ChangeSetting(request) => {
             at_most(request.name.len(), MAX_NAME, ErrorCode::NameTooLong, "the setting's name")
         }
-        Op::CreateSnapshot(CreateSnapshot { at, name }) | Op::RemoveSnapshot(RemoveSnapshot { at, name }) => {
+        Op::CreateSnapshot(CreateSnapshot { at, name })
+        | Op::RemoveSnapshot(RemoveSnapshot { at, name })
+        | Op::LockSnapshot(LockSnapshot { at, name, .. }) => {
             path(at)?;
             at_most(name.len(), MAX_NAME, ErrorCode::NameTooLong, "the snapshot's name")
         }

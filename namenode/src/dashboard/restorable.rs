@@ -29,6 +29,7 @@ pub fn snapshots(member: &Member, cred: &Cred, after: u64) -> Result<Value, ApiR
             "number": snapshot.seq, "directory": String::from_utf8_lossy(&snapshot.path),
             "name": String::from_utf8_lossy(&snapshot.name), "path": encoded_path(&path),
             "time_ms": snapshot.time_ns / 1_000_000, "bytes": snapshot.bytes,
+            "locked_until_ms": (snapshot.locked_until_ns != 0).then_some(snapshot.locked_until_ns / 1_000_000),
         })
     };
     let items: Vec<Value> = page.snapshots.iter().map(describe).collect();

@@ -1,6 +1,7 @@
 //! `cairn snapshot`: creates, lists, compares, restores and removes snapshots of directories.
 
 mod diff;
+mod lock;
 mod restore;
 
 use std::ffi::OsStr;
@@ -20,6 +21,7 @@ use serde_json::{Value, json};
 
 use crate::commands::schedule::SnapshotSchedule;
 pub use diff::{Diff, diff};
+pub use lock::{Lock, lock};
 pub use restore::{Restore, restore};
 
 /// Commands of `cairn snapshot`.
@@ -33,6 +35,8 @@ pub enum Snapshot {
     Mv(WithConnection<Rename>),
     /// Delete a snapshot (the directory's owner and root only)
     Rm(WithConnection<Remove>),
+    /// Keep everybody from removing or renaming a snapshot for some time (administrators only)
+    Lock(WithConnection<Lock>),
     /// Show the differences between a snapshot and the present, or between two snapshots
     Diff(WithConnection<Diff>),
     /// Restore files and directories from a snapshot, overwriting their current content
@@ -77,6 +81,9 @@ pub struct Remove {
     /// The snapshots
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
+    /// Remove them even if they are locked (administrators only)
+    #[arg(long)]
+    break_lock: bool,
 }
 
 /// Arguments of `cairn snapshot mv`.
@@ -119,14 +126,23 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         client.report.note(explain_none(&client, args.directory.as_ref()).await);
         return Ok(());
     }
-    let mut table = Table::new(&["Name", "Made", ">Holds", "Directory"]);
+    // Scripts may read the columns of earlier releases.
+    let has_locks = found.iter().any(|snapshot| snapshot.locked_until_ns != 0);
+    let mut table = match has_locks {
+        true => Table::new(&["Name", "Made", ">Holds", "Directory", "Locked until"]),
+        false => Table::new(&["Name", "Made", ">Holds", "Directory"]),
+    };
     for snapshot in &found {
-        table.row(vec![
+        let mut row = vec![
             output::text(&snapshot.name),
             output::local_time(snapshot.time_ns, false),
             output::size(snapshot.bytes),
             output::path(&ClusterPath::new(&snapshot.path)),
-        ]);
+        ];
+        row.extend(
+            has_locks.then(|| lock::end(snapshot).map_or("-".into(), |end| output::local_time(end, false))),
+        );
+        table.row(row);
     }
     output::print(table.render(0))
 }
@@ -164,6 +180,11 @@ pub async fn rename(client: Client, args: Rename) -> Result<()> {
 /// Removes snapshots.
 pub async fn remove(client: Client, args: Remove) -> Result<()> {
     for name in args.names {
+        if args.break_lock
+            && client.report.ok(lock::break_lock(&client, &args.directory, &name).await).is_none()
+        {
+            continue;
+        }
         client.report.ok(client.files.remove_snapshot(&args.directory, name).await.at(&args.directory));
     }
     Ok(())
@@ -208,6 +229,7 @@ fn value(snapshot: &fs::SnapshotInfo) -> Value {
         "number": snapshot.seq,
         "records": snapshot.records,
         "bytes": snapshot.bytes,
+        "locked_until_ns": lock::end(snapshot),
     });
     output::with_bytes(object, "path", place(snapshot).as_bytes())
 }

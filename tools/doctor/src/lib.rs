@@ -359,6 +359,9 @@ async fn cluster(connection: &Connection, findings: &mut Findings) -> Option<cai
             cluster::explain_min_replicas(&status, &settings, findings);
             if machine.tls.is_some() {
                 rights::check_capabilities(&settings, findings);
+            } else if status.snapshot_locks.is_some() {
+                let text = "snapshots are locked, but without TLS any client can break the locks";
+                findings.warn("tls", HealthCode::LocksNeedTls, text);
             }
             let user = machine.tls.as_ref().and_then(|tls| tls.own().user().cloned());
             let is_confined =

@@ -404,6 +404,12 @@ impl Cluster {
         extract!(self.mutate(cred, Mutate::RenameSnapshot(ask)).await?, Outcome::Snapshot, "rename snapshot")
     }
 
+    /// Locks a snapshot, or breaks its lock.
+    pub async fn lock_snapshot(&self, cred: &fs::Cred, ask: fs::LockSnapshot) -> Result<fs::SnapshotInfo> {
+        self.client().channel.require(cairn_proto::limits::LEVEL_0_5).await?;
+        extract!(self.mutate(cred, Mutate::LockSnapshot(ask)).await?, Outcome::Snapshot, "lock snapshot")
+    }
+
     /// Returns the snapshots of a directory, or all snapshots, oldest first.
     pub async fn snapshots(&self, cred: &fs::Cred, at: Option<fs::NodeRef>) -> Result<Vec<fs::SnapshotInfo>> {
         let mut found: Vec<fs::SnapshotInfo> = Vec::new();

@@ -132,6 +132,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::SetSchedule(fs::SetSchedule { at, .. })
         | Op::ChangeMirror(fs::ChangeMirror { at, .. })
         | Op::CreateSnapshot(fs::CreateSnapshot { at, .. })
+        | Op::LockSnapshot(fs::LockSnapshot { at, .. })
         | Op::RemoveSnapshot(fs::RemoveSnapshot { at, .. })
         | Op::RenameSnapshot(fs::RenameSnapshot { at, .. }) => Effects::new(Other, [at]),
         Op::Transaction(ask) => {

@@ -3,6 +3,7 @@
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Cred, change_mirror, outcome};
 
+use crate::schedule::timing::interval_text;
 use crate::store::StoreError;
 use crate::txn::batch::Batch;
 use crate::{events, path_of};
@@ -28,6 +29,14 @@ pub(super) fn record(
         (Op::ChangeMirror(request), _) if matches!(request.step, Some(change_mirror::Step::Promote(_))) => {
             let path = request.at.as_ref().map(|at| path_of(batch, at)).unwrap_or_default();
             (format!("mirror {path} promoted"), None)
+        }
+        (Op::LockSnapshot(request), outcome::Result::Snapshot(snapshot)) => {
+            let place =
+                format!("{}/.snapshot/{}", text(&snapshot.path).trim_end_matches('/'), text(&snapshot.name));
+            match request.lock_ms {
+                0 => (format!("lock broken on {place}"), request.uid),
+                lock_ms => (format!("lock for {} set on {place}", interval_text(lock_ms)), request.uid),
+            }
         }
         _ => return Ok(()),
     };

@@ -62,6 +62,7 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::CreateSnapshot(request) => snapshot::create(batch, cred, request),
         Op::RemoveSnapshot(request) => snapshot::remove(batch, cred, request),
         Op::RenameSnapshot(request) => snapshot::rename(batch, cred, request),
+        Op::LockSnapshot(request) => snapshot::lock::change(batch, cred, request),
         Op::ChangeMirror(request) => snapshot::mirror::change(batch, cred, session, request),
         Op::UpdateAtimes(request) => namespace::atime::mark_read(batch, cred, request),
         Op::SetXattr(request) => namespace::xattr::set(batch, cred, request),

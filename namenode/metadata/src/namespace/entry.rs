@@ -9,7 +9,7 @@ use crate::accounting::usage;
 use crate::error::ApplyResult;
 use crate::namespace::system_dirs;
 use crate::records::InodeRef;
-use crate::snapshot::{index, mirror};
+use crate::snapshot::{index, lock, mirror};
 use crate::store::Table;
 use crate::txn::batch::Batch;
 use crate::{confinement, key};
@@ -46,6 +46,9 @@ pub(crate) fn remove_entry(
     name: &[u8],
     child: &mut InodeRef,
 ) -> ApplyResult<()> {
+    if child.inode.kind() == FileKind::Directory {
+        lock::refuse_to_move(batch, child.id, name)?;
+    }
     if batch.meta.snapshots > 0 && child.inode.kind() == FileKind::Directory {
         mirror::refuse_to_move(batch, child)?;
         index::refuse_to_move(batch, child.id, name)?;

@@ -292,6 +292,7 @@ fn status(view: &dyn View) -> ApplyResult<answer::Result> {
         datanodes: datanode::list(view, &log)?,
         events: events::recent(&log),
         mirrors: mirror::list(view)?,
+        snapshot_locks: crate::snapshot::lock::totals(view, &meta)?,
         open_chunks: meta.open_chunks,
         sealed_chunks: meta.sealed_chunks,
         sessions: meta.sessions,

@@ -3,13 +3,14 @@
 //! One command creates a scheduled snapshot, removes the surplus ones and records the run, so a change of leader cannot
 //! come between them. A run of the metadata's schedule is only recorded: each namenode that applies it writes a backup.
 
+mod locking;
 pub mod timing;
 
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{
-    CreateSnapshot, Cred, Event, EventKind, FileKind, NodeRef, RemoveSnapshot, RunSchedule, ScheduleInfo,
-    ScheduleList, ScheduledBackup, SetSchedule, answer, outcome,
+    Cred, Event, EventKind, FileKind, NodeRef, RemoveSnapshot, RunSchedule, ScheduleInfo, ScheduleList,
+    ScheduledBackup, SetSchedule, answer, outcome,
 };
 use cairn_proto::limits::{LEVEL_0_2, MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
 use cairn_proto::sort::SharedSort;
@@ -20,6 +21,7 @@ use crate::accounting::dir_usage;
 use crate::error::{ApplyResult, NOTHING, split_error};
 use crate::namespace::permission::require_owner;
 use crate::namespace::resolve::resolve;
+use crate::snapshot::lock;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{events, key, records, require_level, snapshot};
@@ -91,7 +93,11 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetSchedule) -> Appl
     let &SetSchedule { every_ms, keep, .. } = request;
     let is_meant = |old: &Schedule| old.every_ms == every_ms || every_ms == 0 || directory == METADATA;
     let meant: Vec<Schedule> = of(batch, directory)?.into_iter().filter(is_meant).collect();
+    let lock_ms = locking::lock_of(batch, cred, request, &meant)?;
+    let was_locking = meant.iter().any(|old| old.lock_ms != 0);
+
     for old in &meant {
+        lock::unpin_schedule(batch, old)?;
         batch.remove(Table::Meta, &key_of(directory, old.every_ms));
     }
     let value = if keep == 0 {
@@ -101,14 +107,22 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetSchedule) -> Appl
         let intervals: Vec<String> = meant.iter().map(|old| timing::interval_text(old.every_ms)).collect();
         format!("every {}: ended", intervals.join(", "))
     } else {
-        check(batch, request)?;
+        check(batch, &SetSchedule { lock_ms: Some(lock_ms), ..request.clone() })?;
         let mut schedule = meant.into_iter().next().unwrap_or_default();
         if schedule.every_ms != every_ms {
             schedule = Schedule { directory, every_ms, set_ns: batch.date, ..Schedule::default() };
         }
-        save(batch, &Schedule { keep, ..schedule });
+        let schedule = Schedule { keep, lock_ms, ..schedule };
+        save(batch, &schedule);
+        lock::pin_schedule(batch, &schedule)?;
         format!("every {}, keep {keep}", timing::interval_text(every_ms))
     };
+    let value = match lock_ms {
+        0 if was_locking => format!("{value}, lock broken"),
+        0 => value,
+        _ => format!("{value}, lock {}", timing::interval_text(lock_ms)),
+    };
+
     // Every user can read the events, so they have no paths.
     let name = if directory == METADATA { name } else { format!("snapshots of inode {directory}") };
     let uid = Some(request.uid.unwrap_or(cred.uid));
@@ -144,8 +158,9 @@ fn check(batch: &Batch, request: &SetSchedule) -> ApplyResult<()> {
             .because(format!("a schedule keeps at most {MAX_SCHEDULE_KEEP}"))
             .into());
     }
-    // Users cannot keep root from scheduling backups.
+    // Users cannot keep root from scheduling backups, or snapshots with a lock.
     if request.at.is_some()
+        && request.lock_ms() == 0
         && all(batch)?.iter().filter(|old| old.directory != METADATA).count() >= MAX_SCHEDULES
     {
         return Err(ErrorCode::TooLarge
@@ -182,15 +197,27 @@ fn place(schedule: &Schedule) -> Option<NodeRef> {
 }
 
 fn create_snapshot(batch: &mut Batch, schedule: &mut Schedule) -> ApplyResult<()> {
-    let mut name = format!("auto-{}-{}", timing::interval_text(schedule.every_ms), timing::stamp(batch.date));
-    if batch.get(Table::SnapshotName, &key::named(schedule.directory, name.as_bytes()))?.is_some() {
-        name = format!("{name}.{}", batch.meta.next_snapshot);
-    }
-    let request = CreateSnapshot { at: place(schedule), name: name.into() };
-    if let outcome::Result::Snapshot(made) = snapshot::create(batch, &Cred::root(), &request)? {
-        schedule.snapshots.push(ScheduledSnapshot { seq: made.seq, name: made.name });
-    }
+    let name = free_name(batch, schedule)?;
+    let made = snapshot::create_scheduled(batch, schedule, name.into_bytes())?;
+    schedule.snapshots.push(ScheduledSnapshot { seq: made.seq, name: made.name });
     Ok(())
+}
+
+/// Returns the name for a run. Users cannot stop a schedule that locks by taking its names first.
+fn free_name(batch: &Batch, schedule: &Schedule) -> Result<String, StoreError> {
+    let usual = format!("auto-{}-{}", timing::interval_text(schedule.every_ms), timing::stamp(batch.date));
+    let is_taken = |name: &str| -> Result<bool, StoreError> {
+        Ok(batch.get(Table::SnapshotName, &key::named(schedule.directory, name.as_bytes()))?.is_some())
+    };
+    if !is_taken(&usual)? {
+        return Ok(usual);
+    }
+
+    let mut number = batch.meta.next_snapshot;
+    while schedule.lock_ms != 0 && is_taken(&format!("{usual}.{number}"))? {
+        number += 1;
+    }
+    Ok(format!("{usual}.{number}"))
 }
 
 /// Returns the schedule's snapshots, oldest first. It knows them by number and name: one that a user has renamed, or has
@@ -210,11 +237,19 @@ fn own_snapshots(view: &dyn View, schedule: &Schedule) -> Result<Vec<ScheduledSn
 fn remove_surplus(batch: &mut Batch, schedule: &mut Schedule) -> Result<(), StoreError> {
     let own = own_snapshots(batch, schedule)?;
     schedule.snapshots.clear();
-    let surplus = own.len().saturating_sub(schedule.keep as usize).min(MAX_REMOVED);
-    for (index, made) in own.into_iter().enumerate() {
+    let mut surplus = own.len().saturating_sub(schedule.keep as usize);
+    let mut attempts = 0;
+    for made in own {
+        // Locked ones count as no attempts, or old ones with long locks would keep all later ones.
+        let is_locked =
+            records::snapshot(batch, made.seq)?.is_some_and(|found| found.locked_until_ns > batch.now);
+        let is_due = surplus > 0 && attempts < MAX_REMOVED && !is_locked;
+        surplus = surplus.saturating_sub(1);
+        attempts += usize::from(is_due);
+
         let request = RemoveSnapshot { at: place(schedule), name: made.name.clone() };
         // One that cannot be removed now must not stop the schedule.
-        if index >= surplus || split_error(snapshot::remove(batch, &Cred::root(), &request))?.is_err() {
+        if !is_due || split_error(snapshot::remove(batch, &Cred::root(), &request))?.is_err() {
             schedule.snapshots.push(made);
         }
     }
@@ -243,6 +278,7 @@ pub fn describe(schedule: &Schedule) -> ScheduleInfo {
         directory: schedule.directory,
         every_ms: schedule.every_ms,
         keep: schedule.keep,
+        lock_ms: schedule.lock_ms,
         done_ns: schedule.done_ns,
         next_ns: timing::next(schedule),
         backups: schedule.backups.clone(),

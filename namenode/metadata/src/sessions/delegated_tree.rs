@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, DelegateTree, DelegatedTree, FileKind, outcome};
 use cairn_proto::limits::{
-    DELEGATED_TREES, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, MAX_DELEGATED_TREE, MAX_REMOVED_TREE,
+    DELEGATED_TREES, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, MAX_DELEGATED_TREE, MAX_REMOVED_TREE,
 };
 use cairn_proto::store::{Dentry, Inode};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
@@ -21,7 +21,7 @@ use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, SEARCH, SETGID, SETUID, permits};
 use crate::namespace::system_dirs;
 use crate::sessions::{delegated_file, delegation};
-use crate::snapshot::mirror;
+use crate::snapshot::{lock, mirror};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{confinement, key, records};
@@ -203,6 +203,9 @@ fn content(
         if id != top && limits::is_limited(&dir_usage::tree(batch, id)?) {
             return Ok(Err("a set-group-id bit, an access control list or a quota is in it"));
         }
+        if id != top && is_immovable(batch, id)? {
+            return Ok(Err("a directory in it has snapshots"));
+        }
         check_directory(batch, terms, inode)?;
         for child in children(batch, id)? {
             let inode = batch.inode(child.inode)?;
@@ -223,6 +226,12 @@ fn content(
         next += 1;
     }
     Ok(Ok(Content { directories, files }))
+}
+
+/// Whether the leader would refuse to move or remove a directory. A client that had its parent would acknowledge that.
+fn is_immovable(batch: &Batch, directory: u64) -> Result<bool, StoreError> {
+    Ok(batch.meta.feature_level >= LEVEL_0_5
+        && (dir_usage::tree(batch, directory)?.snapshot != 0 || lock::is_pinned(batch, directory)?))
 }
 
 pub(super) fn children(view: &dyn View, directory: u64) -> Result<Vec<Dentry>, StoreError> {

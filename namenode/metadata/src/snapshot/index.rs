@@ -18,6 +18,12 @@ pub(crate) fn named(view: &dyn View, directory: u64, name: &[u8]) -> ApplyResult
     Ok(Some((seq, snapshot)))
 }
 
+/// As [`named`], but fails if there is none.
+pub(super) fn existing(view: &dyn View, directory: u64, name: &[u8]) -> ApplyResult<(u64, Snapshot)> {
+    let missing = || ErrorCode::NotFound.because(format!("snapshot {}", path::shown(name)));
+    Ok(named(view, directory, name)?.ok_or_else(missing)?)
+}
+
 /// Name and number of a snapshot.
 type Named = (Vec<u8>, u64);
 

@@ -236,7 +236,7 @@ fn check_claim(batch: &Batch, session: u64, mirror: &Mirror, claim: &ClaimMirror
 fn take_snapshot(batch: &mut Batch, top: &mut InodeRef) -> ApplyResult<u64> {
     touch(batch, top);
     let name = format!("mirror-{}", batch.meta.next_snapshot.max(1));
-    Ok(super::take(batch, top.id, name.into_bytes())?.seq)
+    Ok(super::take(batch, top.id, name.into_bytes(), 0)?.seq)
 }
 
 /// Marks the directory as changed, which ends the leases on its names: they lead to other inodes now.

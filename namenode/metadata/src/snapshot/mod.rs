@@ -5,7 +5,7 @@
 //! in place of the current ones. Inodes in a snapshot have numbers of their own ([`slots`])
 //! and are found below `DIRECTORY/.snapshot/NAME` ([`lookup`], [`index`]). A removed snapshot disappears at
 //! once; the records kept for it are purged in steps ([`purge`], [`history_index`]). The kept records also tell where two snapshots
-//! differ ([`changed`]). A [`mirror`] is a directory that shows one of its snapshots.
+//! differ ([`changed`]). A [`mirror`] is a directory that shows one of its snapshots. A [`lock`] keeps one until a certain time.
 //!
 //! `docs/decisions/0020-snapshots.md` gives the reasons.
 
@@ -16,6 +16,7 @@ pub(crate) mod history_index;
 pub(crate) mod index;
 pub mod kept_refs;
 mod lineage;
+pub(crate) mod lock;
 pub(crate) mod lookup;
 pub(crate) mod membership;
 pub(crate) mod mirror;
@@ -29,7 +30,7 @@ use cairn_proto::fs::{
     SnapshotList, answer, outcome,
 };
 use cairn_proto::snapshot::{MAX_INODE, SNAPSHOT_DIR_NAME, number};
-use cairn_proto::store::Snapshot;
+use cairn_proto::store::{Schedule, Snapshot};
 use cairn_proto::{ErrorCode, path};
 use prost::Message;
 
@@ -39,12 +40,14 @@ use crate::key;
 use crate::namespace::permission::{READ, SEARCH, require, require_owner};
 use crate::namespace::resolve::{resolve, resolve_with_mirror};
 use crate::records::{self, InodeRef};
-use crate::snapshot::index::{named, names, newest_of};
+use crate::snapshot::index::{existing, names, newest_of};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 
 /// Maximum number of snapshots that exist at a time.
 const MAX_LIVE_SNAPSHOTS: u64 = 65_536;
+/// Number of further ones for schedules that lock, so that no flood of snapshots stops them.
+const RESERVED_SNAPSHOTS: u64 = 16_384;
 /// Maximum number of snapshots in one page.
 const PAGE: usize = 1024;
 
@@ -59,10 +62,23 @@ pub(crate) fn create(
         if request.name.is_empty() { name::of_time(batch.date).into_bytes() } else { request.name.to_vec() };
     path::check_name(&name)?;
     mirror::refuse_snapshot_above(batch, found.id)?;
-    Ok(outcome::Result::Snapshot(take(batch, found.id, name)?))
+    Ok(outcome::Result::Snapshot(take(batch, found.id, name, 0)?))
 }
 
-fn take(batch: &mut Batch, directory: u64, name: Vec<u8>) -> ApplyResult<SnapshotInfo> {
+/// Creates the snapshot of a schedule's run.
+pub(crate) fn create_scheduled(
+    batch: &mut Batch,
+    schedule: &Schedule,
+    name: Vec<u8>,
+) -> ApplyResult<SnapshotInfo> {
+    let at = Some(NodeRef { inode: schedule.directory, ..NodeRef::default() });
+    let found = directory(batch, &Cred::root(), &at)?;
+    mirror::refuse_snapshot_above(batch, found.id)?;
+    take(batch, found.id, name, schedule.lock_ms)
+}
+
+/// Records a new snapshot, which is locked unless `lock_ms` is 0.
+fn take(batch: &mut Batch, directory: u64, name: Vec<u8>, lock_ms: u64) -> ApplyResult<SnapshotInfo> {
     let shown = path::shown(&dir_usage::path_of(batch, directory)?);
     if records::dentry(batch, directory, SNAPSHOT_DIR_NAME)?.is_some() {
         let detail = format!("{shown} has an entry named .snapshot: give it another name first");
@@ -75,7 +91,8 @@ fn take(batch: &mut Batch, directory: u64, name: Vec<u8>) -> ApplyResult<Snapsho
     if batch.get(Table::SnapshotName, &at)?.is_some() {
         return Err(ErrorCode::Exists.because(path::shown(&name)).into());
     }
-    let has_room = batch.meta.snapshots < MAX_LIVE_SNAPSHOTS && batch.meta.next_inode < MAX_INODE;
+    let most = MAX_LIVE_SNAPSHOTS + if lock_ms == 0 { 0 } else { RESERVED_SNAPSHOTS };
+    let has_room = batch.meta.snapshots < most && batch.meta.next_inode < MAX_INODE;
     let Some(seq) = (if has_room { slots::take(batch)? } else { None }) else {
         return Err(ErrorCode::NoSpace.because("there are, or were, too many snapshots").into());
     };
@@ -88,7 +105,7 @@ fn take(batch: &mut Batch, directory: u64, name: Vec<u8>) -> ApplyResult<Snapsho
         next_inode: batch.meta.next_inode,
         ..Snapshot::default()
     };
-    batch.set(Table::Snapshot, &key::descending(seq), snapshot.encode_to_vec());
+    let snapshot = lock::set(batch, seq, snapshot, lock_ms)?;
     batch.set(Table::SnapshotName, &at, seq.to_be_bytes().to_vec());
     set_newest(batch, directory, seq)?;
     Ok(describe(batch, seq, &snapshot)?)
@@ -101,8 +118,7 @@ pub(crate) fn remove(
     request: &RemoveSnapshot,
 ) -> ApplyResult<outcome::Result> {
     let found = directory(batch, cred, &request.at)?;
-    let (seq, snapshot) = named(batch, found.id, &request.name)?
-        .ok_or_else(|| ErrorCode::NotFound.because(format!("snapshot {}", path::shown(&request.name))))?;
+    let (seq, snapshot) = existing(batch, found.id, &request.name)?;
     if let Some(mirror) = mirror::of(batch, &found.inode)?.filter(|mirror| mirror.shown == seq) {
         return Err(ErrorCode::Busy.because(mirror::is_mirror(&mirror)).into());
     }
@@ -119,8 +135,9 @@ pub(crate) fn rename(
 ) -> ApplyResult<outcome::Result> {
     let found = directory(batch, cred, &request.at)?;
     path::check_name(&request.new_name)?;
-    let (seq, mut snapshot) = named(batch, found.id, &request.name)?
-        .ok_or_else(|| ErrorCode::NotFound.because(format!("snapshot {}", path::shown(&request.name))))?;
+    let (seq, mut snapshot) = existing(batch, found.id, &request.name)?;
+    lock::refuse_to_change(batch, &snapshot)?;
+
     let (old, new) = (key::named(found.id, &request.name), key::named(found.id, &request.new_name));
     if old != new {
         if batch.get(Table::SnapshotName, &new)?.is_some() {
@@ -148,7 +165,7 @@ pub(crate) fn remove_all_of(batch: &mut Batch, directory: u64, most: usize) -> A
     for &seq in &seqs[..count] {
         let gone = || StoreError::Damaged(format!("the name of snapshot {seq} leads nowhere"));
         let snapshot = records::snapshot(batch, seq)?.ok_or_else(gone)?;
-        mark_for_purging(batch, seq, snapshot);
+        mark_for_purging(batch, seq, snapshot)?;
     }
     if count > 0 && count == seqs.len() {
         set_newest(batch, directory, 0)?;
@@ -158,7 +175,7 @@ pub(crate) fn remove_all_of(batch: &mut Batch, directory: u64, most: usize) -> A
 
 fn remove_snapshot(batch: &mut Batch, seq: u64, snapshot: Snapshot) -> ApplyResult<()> {
     let directory = snapshot.directory;
-    mark_for_purging(batch, seq, snapshot);
+    mark_for_purging(batch, seq, snapshot)?;
     if dir_usage::tree(batch, directory)?.snapshot != seq {
         return Ok(());
     }
@@ -166,8 +183,11 @@ fn remove_snapshot(batch: &mut Batch, seq: u64, snapshot: Snapshot) -> ApplyResu
     set_newest(batch, directory, newest)
 }
 
-/// Removes a snapshot's name, and marks the snapshot for purging.
-fn mark_for_purging(batch: &mut Batch, seq: u64, snapshot: Snapshot) {
+/// Removes a snapshot's name, and marks the snapshot for purging. Every removal comes here.
+fn mark_for_purging(batch: &mut Batch, seq: u64, snapshot: Snapshot) -> ApplyResult<()> {
+    lock::refuse_to_change(batch, &snapshot)?;
+    let snapshot = lock::without_lock(batch, seq, snapshot);
+
     batch.remove(Table::SnapshotName, &key::named(snapshot.directory, &snapshot.name));
     let count = Snapshot { deleting: true, ..snapshot };
     batch.set(Table::Snapshot, &key::descending(seq), count.encode_to_vec());
@@ -176,6 +196,7 @@ fn mark_for_purging(batch: &mut Batch, seq: u64, snapshot: Snapshot) {
     history_index::add(batch, &history_index::removed(seq), &[]);
     batch.meta.snapshot_changes += 1;
     batch.coverage.forget();
+    Ok(())
 }
 
 fn set_newest(batch: &mut Batch, directory: u64, newest: u64) -> ApplyResult<()> {
@@ -243,5 +264,9 @@ fn describe(view: &dyn View, seq: u64, snapshot: &Snapshot) -> Result<SnapshotIn
         time_ns: snapshot.time_ns,
         records: snapshot.records,
         bytes: snapshot.bytes,
+        locked_until_ns: match snapshot.locked_until_ns {
+            0 => 0,
+            _ => lock::end_date(&records::meta(view)?.unwrap_or_default(), snapshot),
+        },
     })
 }

@@ -1,4 +1,4 @@
-//! Default names of snapshots.
+//! Dates as text: in the default names of snapshots, and in errors.
 
 /// Returns `s` and the time in UTC, as `s20261126-211500.123`.
 pub(crate) fn of_time(time_ns: i64) -> String {
@@ -7,6 +7,18 @@ pub(crate) fn of_time(time_ns: i64) -> String {
     let (year, month, day) = date(days);
     let (hour, minute, second) = (of_day / 3_600_000, of_day / 60_000 % 60, of_day / 1000 % 60);
     format!("s{year:04}{month:02}{day:02}-{hour:02}{minute:02}{second:02}.{:03}", of_day % 1000)
+}
+
+/// Returns a time as `2026-11-26 21:15:00 UTC`.
+pub(super) fn utc_text(time_ns: i64) -> String {
+    let seconds = time_ns.div_euclid(1_000_000_000);
+    let ((year, month, day), of_day) = (date(seconds.div_euclid(86_400)), seconds.rem_euclid(86_400));
+    format!(
+        "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02} UTC",
+        of_day / 3600,
+        of_day / 60 % 60,
+        of_day % 60
+    )
 }
 
 /// Returns the date so many days after 1970-01-01. Years are counted from March, so that the leap day comes

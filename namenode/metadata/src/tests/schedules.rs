@@ -20,7 +20,7 @@ fn with_directory() -> (TestCluster, u64) {
 }
 
 fn set(cluster: &mut TestCluster, at: Option<NodeRef>, every_ms: u64, keep: u32) -> Result<(), ErrorCode> {
-    let request = SetSchedule { at, every_ms, keep, uid: None };
+    let request = SetSchedule { at, every_ms, keep, ..Default::default() };
     cluster.run(Op::SetSchedule(request)).map(drop).map_err(|error| error.code)
 }
 

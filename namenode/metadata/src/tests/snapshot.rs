@@ -1,6 +1,7 @@
 //! Tests of snapshots: what they contain, and the records kept for them.
 
 mod changed;
+mod lock;
 mod mirror;
 mod paths;
 mod purge;

@@ -34,6 +34,7 @@ follow("snapshots", {
     { title: "Snapshot", key: (one) => one.name, cell: (one) => link(`files${one.path}`, one.name) },
     { title: "Directory", className: "text", key: (one) => one.directory, cell: (one) => one.directory },
     size("Keeps at most"), time("Created"),
+    { title: "Locked until", className: "after", key: (one) => one.locked_until_ms ?? 0, largestFirst: true, cell: (one) => (one.locked_until_ms ? new Date(one.locked_until_ms).toLocaleString() : "") },
   ],
 });
 

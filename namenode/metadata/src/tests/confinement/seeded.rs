@@ -165,7 +165,7 @@ impl Run {
             25 => Op::UpdateAtimes(fs::UpdateAtimes {
                 files: vec![fs::AtimeUpdate { inode, atime_ns: i64::MAX, version: 0 }],
             }),
-            26 => Op::SetSchedule(fs::SetSchedule { at, every_ms: 60_000, keep: 1, uid: None }),
+            26 => Op::SetSchedule(fs::SetSchedule { at, every_ms: 60_000, keep: 1, ..Default::default() }),
             27 => delegated(0, self.mutation()),
             _ => Op::Transaction(fs::Transaction {
                 expected: Vec::new(),

@@ -280,7 +280,12 @@ fn a_directory_comes_back_with_its_schedule() {
     let cluster = &mut keeping();
     make(cluster, &["t/"]);
     cluster
-        .run(Op::SetSchedule(fs::SetSchedule { at: at("t"), every_ms: 3_600_000, keep: 5, uid: None }))
+        .run(Op::SetSchedule(fs::SetSchedule {
+            at: at("t"),
+            every_ms: 3_600_000,
+            keep: 5,
+            ..Default::default()
+        }))
         .unwrap();
 
     remove(cluster, &["t/"]);
