@@ -13,7 +13,7 @@ use crate::programs::Program;
 const KERNEL_THREAD: u32 = 0x0020_0000;
 
 impl MountState {
-    /// Whether the program is a file server. May read `/proc`, so it is not for each request.
+    /// Whether the program is a file server. Reads `/proc` at most once for a run of calls about one ordinary process.
     pub(crate) fn is_file_server(&self, program: Program) -> bool {
         self.options.is_for_file_server() || program.process().is_some_and(is_kernel_thread)
     }

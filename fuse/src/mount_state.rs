@@ -22,6 +22,8 @@ use crate::kernel_cache::{Event, KernelCache};
 use crate::last_paths::LastPaths;
 use crate::locks::Locks;
 use crate::operations::directories::Directories;
+use crate::operations::ganesha::ExclusiveCreates;
+use crate::operations::streams::RemovedStreams;
 use crate::options::MountOptions;
 use crate::programs::Programs;
 use crate::request_timeout::RequestTimeout;
@@ -53,6 +55,10 @@ pub(crate) struct MountState {
     pub locks: Locks,
     /// See [`crate::bind_mounts`].
     pub bound_files: Mutex<Vec<Handle>>,
+
+    // What file servers do in several requests.
+    pub exclusive_creates: ExclusiveCreates,
+    pub removed_streams: RemovedStreams,
 
     // Succession.
     pub ledger: Arc<Ledger>,
@@ -114,6 +120,8 @@ impl MountState {
             programs: Mutex::default(),
             locks: Locks::new(ledger.clone()),
             bound_files: Mutex::default(),
+            exclusive_creates: ExclusiveCreates::default(),
+            removed_streams: RemovedStreams::default(),
             activity: Activity::default(),
             gone_files: Handles::after(fixed.successors),
             atimes: AtimeTracker::default(),

@@ -1,9 +1,10 @@
 //! The mounts of file servers. The test makes the system calls that NFS-Ganesha and Samba make.
 
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File, FileTimes, Permissions};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
 use crate::prerequisites::is_installed;
 use crate::read_ahead::total;
@@ -128,6 +129,21 @@ fn through_ganesha_a_team_keeps_its_rights_and_nobody_gains_any() {
     setfacl(&stored.join("drafts"), &["-m", &format!("u:{NOBODY}:-")]);
     assert_eq!(chmod(&shown.join("drafts"), 0o2700).unwrap_err().raw_os_error(), Some(libc::EPERM));
     assert_eq!(modes("drafts"), [0o2770, 0o2700]);
+}
+
+#[test]
+fn the_mode_after_an_exclusive_create_of_nfs_4_0_is_that_of_a_new_file() {
+    let Some(mounts) = with_team() else { return };
+    let path = mounts.second.join("team/notes");
+    let verifier = UNIX_EPOCH + Duration::from_secs(7);
+
+    let file = File::options().write(true).create_new(true).mode(0o600).open(&path).unwrap();
+    file.set_times(FileTimes::new().set_accessed(verifier).set_modified(verifier)).unwrap();
+    chmod(&path, 0o644).unwrap();
+    assert_eq!(mode(&path), 0o660);
+
+    chmod(&path, 0o644).unwrap();
+    assert_eq!(mode(&path), 0o644, "a later chmod means what it says");
 }
 
 #[test]

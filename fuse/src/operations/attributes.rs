@@ -137,7 +137,7 @@ impl MountState {
         Some((attr, ttl))
     }
 
-    async fn current_attr(&self, inode: u64) -> Result<Attr> {
+    pub(super) async fn current_attr(&self, inode: u64) -> Result<Attr> {
         let asked = Instant::now();
         Ok(self.merge_attrs(self.cluster.stat(&ROOT, node(inode), false).await?, asked))
     }
@@ -245,8 +245,8 @@ impl MountState {
         if change.size.is_some_and(|size| size > MAX_FILE_SIZE) {
             return Err(ErrorCode::FileTooBig.into());
         }
-        if let Some(mode) = change.mode.filter(|_| self.options.ganesha) {
-            change.mode = Some(Box::pin(self.mode_after_chmod(caller, inode, mode)).await?);
+        if self.options.ganesha {
+            change.mode = Box::pin(self.mode_after(caller, inode, change)).await?;
         }
         let asked = Instant::now();
         let cred = self.cred(caller);

@@ -126,6 +126,7 @@ impl MountState {
 
     /// Removes a name of anything but a directory.
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
+        self.restore_streams(caller, name).await?;
         let lost = self.lost_inode_at(child(name)?).await;
         let remover = remover::of(caller, name.1, self);
         let removed = self.cluster.unlink_for(&self.cred(caller), child(name)?, remover).await;
@@ -140,6 +141,7 @@ impl MountState {
 
     /// Removes an empty directory.
     pub(crate) async fn rmdir(&self, caller: Caller, name: Name<'_>) -> Result<()> {
+        self.restore_streams(caller, name).await?;
         let lost = self.lost_inode_at(child(name)?).await;
         let (cred, at) = (self.cred(caller), child(name)?);
         let remover = remover::of(caller, name.1, self);

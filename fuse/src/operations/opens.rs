@@ -338,6 +338,8 @@ impl MountState {
                 self.truncate_to_zero(caller, &file, unprivileged).await?;
             }
             self.end_loss(inode, ended);
+        } else if self.options.ganesha {
+            self.exclusive_creates.created(inode, name.0.inode(), mode.bits);
         }
         let attr = file.attr();
         let drop = self.record_open(&file, attr.version, Keep::IfSameVersion);

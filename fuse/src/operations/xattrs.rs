@@ -94,6 +94,7 @@ impl MountState {
 
     /// Returns all names, each terminated by a NUL.
     pub(crate) async fn listxattr(&self, caller: Caller, inode: u64) -> Result<Bytes> {
+        self.removed_streams.forget(caller);
         let names = self.cluster.list_xattr(&self.cred(caller), node(inode)).await?;
         self.check_scope(inode, Scope::has_xattrs)?;
         Ok(name_list(names.iter().filter(|name| is_visible(caller, name))))
@@ -135,8 +136,13 @@ impl MountState {
         if name == CAPABILITY {
             return Err(ErrorCode::NotSupported.because(path::shown(&name)));
         }
+        let stream = self.stream(caller, inode, &name).await?;
         let request = RemoveXattr { at: Some(node(inode)), name };
-        self.mutate(caller, mutation::Op::RemoveXattr(request)).await
+        self.mutate(caller, mutation::Op::RemoveXattr(request)).await?;
+        if let Some(stream) = stream {
+            self.removed_streams.record(stream);
+        }
+        Ok(())
     }
 
     async fn mutate(&self, caller: Caller, op: mutation::Op) -> Result<()> {

@@ -20,13 +20,15 @@ use bytes::Bytes;
 use cairn_proto::acl::{ACCESS, Acl, DEFAULT};
 use cairn_proto::{ErrorCode, Result};
 
+pub(crate) use self::exclusive::ExclusiveCreates;
 use self::modes::{Modes, Parent};
 use crate::attr::file_attr;
 use crate::credentials::{Caller, ROOT};
 use crate::device::reply::Stat;
-use crate::device::request::NewMode;
+use crate::device::request::{Change, NewMode};
 use crate::mount_state::{MountState, node};
 
+mod exclusive;
 mod members;
 mod modes;
 
@@ -44,8 +46,23 @@ impl MountState {
         Ok(Stat { mode: modes::narrowed(stat.mode, stat.uid, &list, &outsiders), ..stat })
     }
 
+    /// Returns the mode to store for a change, if that has one.
+    pub(crate) async fn mode_after(&self, caller: Caller, inode: u64, change: Change) -> Result<Option<u32>> {
+        let created_in = self.exclusive_creates.changed(inode, change);
+        let Some(requested) = change.mode else { return Ok(None) };
+
+        // A client sends the mode of a new file before any data.
+        if let Some(directory) = created_in
+            && self.current_attr(inode).await?.size == 0
+            && let Some(parent) = self.parent_with_default(caller, directory).await?
+        {
+            return Ok(Some(parent.mode_of_new(requested) & (parent.default.mode_bits() | !0o777)));
+        }
+        self.mode_after_chmod(caller, inode, requested).await.map(Some)
+    }
+
     /// Returns the mode to store for a `chmod` by a client that has seen [`MountState::with_acl_in_mode`].
-    pub(crate) async fn mode_after_chmod(&self, caller: Caller, inode: u64, requested: u32) -> Result<u32> {
+    async fn mode_after_chmod(&self, caller: Caller, inode: u64, requested: u32) -> Result<u32> {
         if self.cache.get(inode, |it| it.attributes.has_no_acl()) {
             return Ok(requested);
         }
