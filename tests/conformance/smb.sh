@@ -67,9 +67,8 @@ done
 
 if [ -n "$2" ]; then
     # The groups `base` and `raw` speak SMB1, and wait for these two delays hundreds of times.
-    # Most tests for macOS require all of Apple's extensions.
     printf '%s\n' 'server min protocol = NT1' 'smbd:sharedelay = 100000' 'smbd:writetimeupdatedelay = 500000' \
-        'fruit:nfs_aces = yes' 'fruit:copyfile = yes' >shares/smb/local.conf
+        >shares/smb/local.conf
 else
     printf '%s\n' '[projects]' 'comment = from local.conf' >shares/smb/local.conf
 fi

@@ -24,6 +24,12 @@ FILE_LOCK_CONFLICT = 0xC0000054
 LOCK_NOT_GRANTED = 0xC0000055
 EXCLUSIVE = smb.LockFlags.SMB2_LOCKFLAG_EXCLUSIVE_LOCK | smb.LockFlags.SMB2_LOCKFLAG_FAIL_IMMEDIATELY
 UNLOCK = smb.LockFlags.SMB2_LOCKFLAG_UNLOCK
+STREAMS = {
+    "Zone.Identifier": b"ZoneId=3",
+    "AFP_AfpInfo": b"AFP\0\0\0\1\0" + bytes(4) + b"\x80\0\0\0" + b"TEXTttxt" + bytes(36),
+    "AFP_Resource": os.urandom(60_000),
+    "com.apple.metadata\uf022_kMDItemUserTags": b"Red",
+}
 
 
 def run(*command):
@@ -60,7 +66,7 @@ def lock(file, flags):
 
 
 class Share(unittest.TestCase):
-    def open(self, name, user="alice"):
+    def open(self, name, user="alice", options=0):
         """Opens or creates a file, and asks for the right to cache it."""
         connection = Connection(uuid.uuid4(), "127.0.0.1")
         connection.connect()
@@ -71,13 +77,14 @@ class Share(unittest.TestCase):
         tree.connect()
 
         file = smb.Open(tree, name)
+        access = smb.FilePipePrinterAccessMask
         file.create(
             smb.ImpersonationLevel.Impersonation,
-            smb.FilePipePrinterAccessMask.GENERIC_READ | smb.FilePipePrinterAccessMask.GENERIC_WRITE,
+            access.GENERIC_READ | access.GENERIC_WRITE | (access.DELETE if options else 0),
             smb.FileAttributes.FILE_ATTRIBUTE_NORMAL,
             smb.ShareAccess.FILE_SHARE_READ | smb.ShareAccess.FILE_SHARE_WRITE,
             smb.CreateDisposition.FILE_OPEN_IF,
-            smb.CreateOptions.FILE_NON_DIRECTORY_FILE,
+            smb.CreateOptions.FILE_NON_DIRECTORY_FILE | options,
             oplock_level=smb.RequestedOplockLevel.SMB2_OPLOCK_LEVEL_BATCH,
         )
         return file
@@ -86,6 +93,16 @@ class Share(unittest.TestCase):
         with self.assertRaises(SMBResponseException) as caught:
             call(*arguments)
         self.assertEqual(caught.exception.status, status)
+
+    def put_streams(self, path):
+        for stream, content in STREAMS.items():
+            Path("stream").write_bytes(content)
+            self.assertNotIn("NT_STATUS", smbclient(f"put stream {path}:{stream}"))
+
+    def assert_has_streams(self, path):
+        for stream, content in STREAMS.items():
+            self.assertNotIn("NT_STATUS", smbclient(f"get {path}:{stream} stream"))
+            self.assertEqual(Path("stream").read_bytes(), content)
 
     def test_only_listed_users_get_in_and_root_never(self):
         for login in ["alice%secret", "bob%secret"]:
@@ -121,17 +138,63 @@ class Share(unittest.TestCase):
         self.assertTrue((OTHER / "why?").exists())
 
     def test_streams_follow_their_file(self):
-        info = b"AFP\0\0\0\1\0" + bytes(4) + b"\x80\0\0\0" + b"TEXTttxt" + bytes(36)
-        streams = {"Zone.Identifier": b"ZoneId=3", "AFP_AfpInfo": info, "AFP_Resource": os.urandom(100_000)}
         smbclient("put group marked")
-        for stream, content in streams.items():
-            Path("stream").write_bytes(content)
-            self.assertNotIn("NT_STATUS", smbclient(f"put stream marked:{stream}"))
-
+        self.put_streams("marked")
         smbclient("rename marked moved")
-        for stream, content in streams.items():
-            self.assertNotIn("NT_STATUS", smbclient(f"get moved:{stream} stream"))
-            self.assertEqual(Path("stream").read_bytes(), content)
+        self.assert_has_streams("moved")
+
+    def test_a_deletion_leaves_the_streams_to_the_trash_and_to_other_names(self):
+        smbclient("mkdir tagged; put group tagged/kept; put group kept")
+        for path in ["tagged", "tagged/kept", "kept"]:
+            self.put_streams(path)
+        os.link(OTHER / "kept", OTHER / "linked")
+        run("sync", "other")
+
+        self.assertNotIn("NT_STATUS", smbclient("del tagged/kept; rmdir tagged"))
+        self.assert_has_streams("kept")
+        self.assertNotIn("NT_STATUS", smbclient("del kept"))
+        self.assert_has_streams("linked")
+
+        run(CAIRN, "trash", "restore", "/projects/tagged")
+        time.sleep(1.5)  # The share's mount may remember that the name is missing.
+        for path in ["tagged", "tagged/kept"]:
+            self.assert_has_streams(path)
+
+    def test_a_removed_stream_does_not_return_with_a_deletion(self):
+        smbclient("put group unblocked; put group unblocked:mark")
+        os.link(OTHER / "unblocked", OTHER / "twin")
+        run("sync", "other")
+
+        delete = smb.CreateOptions.FILE_DELETE_ON_CLOSE
+        stream = self.open("unblocked:mark", options=delete)
+        stream.close()
+        # On the same connection, so that the same process of Samba deletes the file.
+        file = smb.Open(stream.tree_connect, "unblocked")
+        access, disposition = smb.FilePipePrinterAccessMask.DELETE, smb.CreateDisposition.FILE_OPEN
+        file.create(smb.ImpersonationLevel.Impersonation, access, 0, 0, disposition, delete)
+        file.close()
+        self.assertIn("NOT_FOUND", smbclient("get unblocked -"))
+        self.assertIn("NOT_FOUND", smbclient("get twin:mark -"))
+
+    def test_a_resource_fork_is_as_private_as_its_file(self):
+        smbclient("put group private")
+        (OTHER / "private").chmod(0o600)
+        run("sync", "other")
+        self.put_streams("private")
+        self.assertIn("ACCESS_DENIED", smbclient("get private:AFP_Resource -", "bob%secret"))
+        self.assertNotIn("._private", os.listdir(OTHER))
+
+    def test_appledouble_files_are_ordinary_files(self):
+        smbclient("mkdir unpacked; put group unpacked/._orphan; put group unpacked/doc; put group unpacked/._doc")
+        self.put_streams("unpacked/doc")
+        self.assertEqual((OTHER / "unpacked/._doc").read_bytes(), Path("group").read_bytes())
+        self.assertNotIn("NT_STATUS", smbclient("deltree unpacked"))
+        self.assertIn("NT_STATUS", smbclient("cd unpacked"))
+
+    def test_the_longest_names_can_be_renamed_and_deleted(self):
+        first, second = "a" * 255, "b" * 254
+        self.assertNotIn("NT_STATUS", smbclient(f"put group {first}; rename {first} {second}; del {second}"))
+        self.assertNotIn(second, smbclient("ls"))
 
     def test_a_stream_that_is_too_large_is_refused(self):
         Path("stream").write_bytes(os.urandom(64 << 10))
@@ -241,6 +304,17 @@ class Share(unittest.TestCase):
         for version, content in zip(times, snapshots, strict=True):
             self.assertNotIn("NT_STATUS", smbclient(f"get {version}/report version"))
             self.assertEqual(Path("version").read_text(), content)
+
+    def test_previous_versions_work_below_a_name_with_a_colon(self):
+        path = "10\uf02215/log"
+        smbclient(f"mkdir 10\uf02215; put group {path}")
+        self.put_streams(path)
+        run(CAIRN, "snapshot", "create", "/projects", "colon")
+        time.sleep(1.5)  # The share's mount may remember the list of snapshots.
+
+        version = max(re.findall(r"^@GMT-\S+", smbclient(f"allinfo {path}"), re.MULTILINE))
+        self.assertIn("team:x", smbclient(f"get {version}/{path} -"))
+        self.assert_has_streams(f"{version}/{path}")
 
     def test_a_tree_is_copied_in_and_out_during_kills(self):
         for number in range(400):

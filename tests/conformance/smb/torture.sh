@@ -48,8 +48,15 @@ torture() {
 # Limits of a mount (docs/reference/mounting.md): times end in 2262, and an open can count as a read for `relatime`.
 known='time_t_10000000000|time_t_15032385535|finfo update on close'
 
+cp shares/smb/local.conf plain.conf
 status=0
 for group in ${TORTURE_GROUPS:-basic locking streams macos}; do
+    # The tests for macOS require all of Apple's extensions, which shares do not load by default.
+    cp plain.conf shares/smb/local.conf
+    [ $group != macos ] || printf '%s\n' 'vfs objects = shadow_copy2 catia fruit streams_xattr' 'fruit:encoding = native' \
+        'fruit:veto_appledouble = no' 'fruit:copyfile = yes' >>shares/smb/local.conf
+    smbcontrol smbd reload-config
+
     torture local $group >local.$group &
     torture projects $group >projects.$group
     wait $!

@@ -4,12 +4,12 @@
 //! winbind, so it only needs the settings that say who the machine and its users are.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
-use super::programs;
 use super::table::HEADER;
+use super::{programs, samba};
 
 const MACHINE_CONFIG: &str = "/etc/samba/smb.conf";
 
@@ -35,14 +35,7 @@ pub fn settings() -> Result<Option<String>> {
         return Ok(None);
     }
 
-    // It resolves includes, synonyms and spellings.
-    let mut command = Command::new("testparm");
-    command.args(["--suppress-prompt", "--section-name=global", MACHINE_CONFIG]).stdin(Stdio::null());
-    let output = command.output().context("cannot run testparm; install Samba's tools")?;
-    let global = String::from_utf8_lossy(&output.stdout);
-    if global.trim().is_empty() {
-        bail!("{MACHINE_CONFIG} is invalid; run `testparm`");
-    }
+    let global = samba::global_section(Path::new(MACHINE_CONFIG))?;
 
     // A member without winbind would refuse the users who have passwords on this machine, too.
     let settings = member_settings(&global);

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
+use super::programs;
 use super::server::{LOCAL_CONFIG, Software};
 use super::table::{Access, HEADER, Share, ShareTable};
 use super::words::{Account, Name, joined};
@@ -33,9 +34,7 @@ pub const DOMAIN_CONFIG: &str = "domain.conf";
 /// What all shares inherit, unless the local configuration overrides it.
 ///
 /// - Clients get no oplocks and no leases: Samba could not break them when another machine opens the file.
-/// - `fruit` needs `catia` before it, to store characters such as `:` as they are, and `streams_xattr` after it.
-/// - With NFS entries in ACLs, macOS would set modes by its umask, and take a team's access away.
-/// - A veto of `._` files would fail the extraction of archives that have them.
+/// - The mappings are those by which macOS and Linux send the characters that SMB reserves.
 const SHARE_DEFAULTS: &str = "\
 invalid users = root
 create mask = 0764
@@ -47,15 +46,22 @@ kernel oplocks = no
 durable handles = no
 posix locking = yes
 strict locking = yes
-vfs objects = catia fruit streams_xattr shadow_copy2
-fruit:nfs_aces = no
-fruit:veto_appledouble = no
+catia:mappings = 0x22:0xf020,0x2a:0xf021,0x3a:0xf022,0x3c:0xf023,0x3e:0xf024,0x3f:0xf025,0x5c:0xf026,0x7c:0xf027
 shadow:snapdir = .snapshot
 shadow:snapprefix = .*
 shadow:delimiter = _UTC-
 shadow:format = _UTC-%Y%m%d-%H%M%S
 shadow:sort = desc
 ";
+
+/// The modules for [`ShareTable::native_storage`].
+///
+/// `shadow_copy2` is first, because it builds whole paths from the client's names, which `catia` has yet to translate.
+///
+/// `fruit` is absent, because it has no safe place for resource forks. A `._` file has other permissions than its file, is a
+/// separate item in the trash, and has no room in the longest names. With `fruit:resource = stream`, Samba 4.17 answers the
+/// removal of `dir/NAME` by removing the fork of `NAME` at the top of the share.
+const NATIVE_MODULES: &str = "shadow_copy2 catia streams_xattr";
 
 /// Returns the mount point of a share of the server in `dir`.
 ///
@@ -82,12 +88,12 @@ disable netbios = yes
 load printers = no
 disable spoolss = yes
 usershare max shares = 0
-{SHARE_DEFAULTS}fruit:encoding = {encoding}
+{SHARE_DEFAULTS}vfs objects = {modules}
 {state}include = {domain}
 include = {local}
 {sections}",
         state = state.unwrap_or_default(),
-        encoding = if table.native_names { "native" } else { "private" },
+        modules = if table.native_storage { NATIVE_MODULES } else { "shadow_copy2" },
         domain = dir.join(DOMAIN_CONFIG).display(),
         local = dir.join(LOCAL_CONFIG).display(),
     )
@@ -103,20 +109,29 @@ pub fn check_local(dir: &Path) -> Result<()> {
         path.display()
     );
 
-    // Its exit code also depends on the machine's own directories. Without Samba's tools, no server runs either.
-    let mut command = Command::new("testparm");
-    let Ok(output) = command.arg("--suppress-prompt").arg(&path).stdin(Stdio::null()).output() else {
-        return Ok(());
-    };
+    // Without Samba's tools, no server runs either.
+    if path.exists() && programs::find("testparm").is_some() {
+        global_section(&path)?;
+    }
+    Ok(())
+}
 
+/// Returns the global parameters of a configuration as Samba reads them, with includes, synonyms and spellings resolved.
+pub fn global_section(path: &Path) -> Result<String> {
+    let mut command = Command::new("testparm");
+    command.args(["--suppress-prompt", "--section-name=global"]).arg(path).stdin(Stdio::null());
+    let output = command.output().context("cannot run testparm; install Samba's tools")?;
+
+    // Its exit code also depends on the machine's own directories.
+    let global = String::from_utf8_lossy(&output.stdout);
     let said = String::from_utf8_lossy(&output.stderr);
     let cause = said.lines().rev().filter(|line| !line.is_empty()).nth(1).unwrap_or("Samba cannot load it");
     ensure!(
-        !output.stdout.is_empty() || !path.exists(),
+        !global.trim().is_empty(),
         "cannot use {}: {cause}; correct it, and check it with `testparm`",
         path.display()
     );
-    Ok(())
+    Ok(global.into_owned())
 }
 
 /// Has only what the command decides, since a parameter here beats the local configuration.

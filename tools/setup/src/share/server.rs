@@ -196,11 +196,11 @@ impl Server {
         Ok(self.recorded_table()?.filter(|table| !table.shares.is_empty()))
     }
 
-    /// Returns a table without shares for a cluster. It keeps the encoding of names that the server has had in that cluster.
+    /// Returns a table without shares for a cluster. The server goes on storing names and streams as it has in that cluster.
     pub fn empty_table(&self, cluster_id: String, server: Name) -> Result<ShareTable> {
         let former = self.recorded_table()?.filter(|former| former.cluster_id == cluster_id);
-        let native_names = former.is_none_or(|former| former.native_names);
-        Ok(ShareTable { native_names, ..ShareTable::new(cluster_id, server) })
+        let native_storage = former.is_none_or(|former| former.native_storage);
+        Ok(ShareTable { native_storage, ..ShareTable::new(cluster_id, server) })
     }
 
     fn recorded_table(&self) -> Result<Option<ShareTable>> {

@@ -119,10 +119,10 @@ pub struct ShareTable {
     pub cluster_id: String,
     /// The name by which NFS clients recognize the server after a restart or a takeover.
     pub server: Name,
-    /// Whether Samba stores characters such as `:` as they are. A server that 0.4.0 has set up goes on storing the private
-    /// characters that clients send for them, because Samba would hide the existing files that have those.
+    /// Whether Samba stores streams, and characters such as `:` as they are. A server that 0.4.0 has set up does neither: macOS
+    /// would ignore the metadata in its `._` files, and Samba would hide the files that have private characters.
     #[serde(default)]
-    pub native_names: bool,
+    pub native_storage: bool,
     /// Ordered by name.
     #[serde(default)]
     pub shares: Vec<Share>,
@@ -131,7 +131,7 @@ pub struct ShareTable {
 impl ShareTable {
     /// Returns the table of a new server.
     pub fn new(cluster_id: String, server: Name) -> ShareTable {
-        ShareTable { cluster_id, server, native_names: true, shares: Vec::new() }
+        ShareTable { cluster_id, server, native_storage: true, shares: Vec::new() }
     }
 
     /// Parses the file, with the checks of [`ShareTable::insert`].

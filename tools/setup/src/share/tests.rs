@@ -95,7 +95,7 @@ fn the_defaults_of_samba_precede_the_local_configuration() {
     let config = samba::config(Path::new("/d"), None, &table(&["smb /a --users anna"]).unwrap());
     let (defaults, sections) = config.split_once("include = /d/local.conf").unwrap();
 
-    for key in ["vfs objects", "oplocks", "strict sync", "shadow:", "fruit:", "domain.conf"] {
+    for key in ["vfs objects", "oplocks", "strict sync", "shadow:", "catia:", "domain.conf"] {
         assert!(defaults.contains(key) && !sections.contains(key), "{key} in {config}");
     }
 }
@@ -121,24 +121,24 @@ fn a_share_without_later_options_has_the_format_of_0_4_0() {
 }
 
 #[test]
-fn a_server_of_0_4_0_keeps_its_encoding_of_names() {
+fn a_server_of_0_4_0_keeps_its_modules() {
     let config = |table: &ShareTable| samba::config(Path::new("/d"), None, table);
     let mut old = ShareTable::parse("cluster_id = 'c'\nserver = 'h1'").unwrap();
     old.insert(share("smb /a --users anna").unwrap()).unwrap();
 
-    assert_has(&config(&old), &["fruit:encoding = private"]);
-    assert_has(&config(&table(&["smb /a --users anna"]).unwrap()), &["fruit:encoding = native"]);
+    assert_has(&config(&old), &["\nvfs objects = shadow_copy2\n"]);
+    assert_has(&config(&table(&["smb /a --users anna"]).unwrap()), &["catia streams_xattr\n"]);
 }
 
 #[test]
-fn a_server_of_0_4_0_keeps_its_encoding_after_its_last_share() {
+fn a_server_of_0_4_0_keeps_its_modules_after_its_last_share() {
     let top = tempfile::tempdir().unwrap();
     let server = Server::new(top.path(), Protocol::Smb).unwrap();
     fs::create_dir(&server.dir).unwrap();
     server.apply(&ShareTable::parse("cluster_id = 'c'\nserver = 'h1'").unwrap(), None).unwrap();
 
     let is_native =
-        |cluster: &str| server.empty_table(cluster.into(), Name::of_host("h1")).unwrap().native_names;
+        |cluster: &str| server.empty_table(cluster.into(), Name::of_host("h1")).unwrap().native_storage;
     assert_eq!([is_native("c"), is_native("other")], [false, true]);
 }
 
