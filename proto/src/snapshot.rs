@@ -32,9 +32,37 @@ pub fn is_inside(number: u64) -> bool {
     number & SNAPSHOT_INODE_TAG != 0
 }
 
+/// Returns the number under which an inode is leased. All inodes of a snapshot share one lease, because they change only by
+/// disappearing together. Its number is that of inode 0, which does not exist. Other inodes, and `.snapshot`, have their own.
+pub fn lease_of(inode: u64) -> u64 {
+    match parts(inode) {
+        None | Some((0, _)) => inode,
+        Some((slot, _)) => number(slot, 0),
+    }
+}
+
+/// Whether a number stands for all inodes of a snapshot, as [`lease_of`] returns it.
+pub fn is_whole_snapshot(number: u64) -> bool {
+    matches!(parts(number), Some((1.., 0)))
+}
+
+/// Whether an inode number is that of a virtual directory `.snapshot`.
+pub fn is_snapshot_dir(number: u64) -> bool {
+    matches!(parts(number), Some((0, _)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_inodes_of_one_snapshot_share_a_lease() {
+        assert_eq!([number(3, 1), number(3, 9)].map(lease_of), [number(3, 0); 2]);
+        assert!(is_whole_snapshot(number(3, 0)) && lease_of(number(4, 1)) != number(3, 0));
+        for own in [9, number(0, 9)] {
+            assert!(lease_of(own) == own && !is_whole_snapshot(own));
+        }
+    }
 
     #[test]
     fn numbers_are_taken_apart_as_they_were_put_together() {

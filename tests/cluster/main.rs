@@ -77,6 +77,7 @@ mod short_circuit;
 mod silent_datanode;
 mod slow_links;
 mod snapshot_locks;
+mod snapshot_reads;
 mod snapshots;
 mod startup_files;
 mod status;

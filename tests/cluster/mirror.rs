@@ -13,7 +13,10 @@ use serde_json::Value;
 use crate::http::{metrics, servers};
 use crate::mounting::can_mount;
 use crate::raw_connection::use_certificate;
+use crate::read_ahead::Mounted;
+use crate::snapshot_reads::{make_files, with_few_requests};
 use crate::support::{Cluster, Killed, digests, make_file, make_tree, text};
+use crate::two_mounts::MountPoint;
 
 const SMALL: [&str; 4] = ["--namenodes", "1", "--datanodes", "3"];
 
@@ -117,6 +120,23 @@ fn a_mirror_between_two_authorities_is_killed_in_a_round_and_promoted() {
     source.cluster_verb(&["up"]);
     assert!(pair.mirror(&["--every", "1s"], Cluster::fails).contains("begins in an empty directory"));
     target.ok(&["stat", "/copy/tree/new"]);
+}
+
+#[test]
+fn each_round_of_a_mirror_is_read_with_few_requests() {
+    let Some(pair) = Pair::up(&[], &[]).filter(|_| can_mount()) else { return };
+    let Pair { source, target } = &pair;
+    let (tree, point) = (source.scratch("tree"), Mounted(MountPoint::new()));
+    target.ok(&["mount", "--daemon", "-o", "noshortcircuit", text(&point.0)]);
+    use_certificate(certificate(target));
+
+    for round in 1..=2 {
+        make_files(&tree, round);
+        source.ok(&["sync", "--checksum", text(&tree), "cairn:/data"]);
+        pair.mirror(&[], Cluster::ok);
+        assert_eq!(with_few_requests(target, || digests(&point.0.join("copy"))), digests(&tree));
+        assert_eq!(with_few_requests(target, || content(target, "/copy")), digests(&tree));
+    }
 }
 
 #[test]

@@ -152,7 +152,7 @@ fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
 }
 
 /// Removes a mount, also after a panic.
-struct Mounted(MountPoint);
+pub struct Mounted(pub MountPoint);
 
 impl Drop for Mounted {
     fn drop(&mut self) {

@@ -122,7 +122,7 @@ impl MountState {
         let mut entry = self.entry_without_name(node, attr);
         entry.attr_ttl = self.ttl_of_attributes(attr, is_lent);
         let ttl = match parts(name.0.0) {
-            // The names of snapshots can change, and no lease covers them.
+            // The names of snapshots can change, and no loan covers them.
             Some((0, _)) => self.cache.entry_ttl.longest(),
             // Nor does one cover the names in the directory of a mirror, which lead into another snapshot after each round.
             None if parts(attr.inode).is_some_and(|(snapshot, _)| snapshot != 0) => {

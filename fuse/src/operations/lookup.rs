@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use cairn_host::mountinfo::mounts;
 use cairn_proto::fs::{Attr, FileKind};
+use cairn_proto::snapshot::is_snapshot_dir;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::{Caller, ROOT};
@@ -138,6 +139,11 @@ impl MountState {
     }
 
     async fn is_lost(&self, dentry: &Dentry) -> Result<bool> {
+        // No lease covers the name `.snapshot`, but it never leads to another inode, and ends only with all names below it.
+        if is_snapshot_dir(dentry.node.inode()) {
+            return Ok(false);
+        }
+
         let name = self.stored_name((dentry.parent, &dentry.name[..]));
         match self.cluster.stat(&ROOT, child(name)?, false).await {
             Ok(found) => Ok(found.inode != dentry.node.inode()),

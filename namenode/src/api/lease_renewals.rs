@@ -8,6 +8,7 @@ use cairn_metadata::{key, records};
 use cairn_proto::control::lease_renewal::Coverage;
 use cairn_proto::control::{LeaseRenewal, LeasedName};
 use cairn_proto::fs::{Access, Attr, Empty, FileKind, NodeRef, Query, Stat, answer, query};
+use cairn_proto::snapshot::is_snapshot_dir;
 use cairn_proto::store::Dentry;
 
 use crate::leader::inode_leases::LeaseStream;
@@ -113,5 +114,6 @@ impl Reader<'_> {
 
 /// Whether attributes stay true until a command changes their inode.
 fn is_stable(attr: &Attr) -> bool {
-    attr.nlink > 0 && !attr.delegated && !attr.has_tail && !attr.in_rewrite
+    // Those of `.snapshot` follow its directory, and the snapshots of all others.
+    !is_snapshot_dir(attr.inode) && attr.nlink > 0 && !attr.delegated && !attr.has_tail && !attr.in_rewrite
 }

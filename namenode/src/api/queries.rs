@@ -10,6 +10,7 @@ use cairn_metadata::store::{Store, StoreError, View};
 use cairn_metadata::{Confinement, records};
 use cairn_proto::control::reply;
 use cairn_proto::fs::{Answer, Attr, Cred, FileKind, Outcome, Query, answer, outcome, query};
+use cairn_proto::snapshot::lease_of;
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use tokio::time::Instant;
 
@@ -253,7 +254,7 @@ fn reply(member: &Member, pending: PendingQuery, mut answer: Answer, lease: Opti
     pending.slot.send(pending.id, reply::Result::Answer(answer), lease);
 }
 
-/// Lists the inodes that an answer is about.
+/// Lists the inodes that an answer is about, by the numbers of their leases.
 fn inodes_of(query: &Query, answer: &Answer) -> Vec<u64> {
     let at = match &query.op {
         Some(query::Op::Stat(request)) => &request.at,
@@ -273,6 +274,9 @@ fn inodes_of(query: &Query, answer: &Answer) -> Vec<u64> {
         Some(answer::Result::Listing(listing)) => listing.entries.iter().for_each(|entry| add(&entry.attr)),
         _ => {}
     }
+
+    inodes.iter_mut().for_each(|inode| *inode = lease_of(*inode));
+    inodes.dedup();
     inodes
 }
 

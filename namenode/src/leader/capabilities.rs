@@ -14,7 +14,9 @@ use cairn_metadata::{records, settings};
 use cairn_proto::capability::{Grant, Keyring, RANGES_SETTING, Rights};
 use cairn_proto::coding::signed_id;
 use cairn_proto::control::{CapabilityKey, CapabilityKeys};
-use cairn_proto::fs::{Answer, ChunkInfo, Extent, Layout, Listing, Outcome, answer, outcome};
+use cairn_proto::fs::{
+    Answer, ChunkInfo, Extent, Layout, Listing, ListingWithXattr, Outcome, answer, outcome,
+};
 use parking_lot::Mutex;
 
 /// Time for which derived keys are reused, in seconds; the current key is valid for longer.
@@ -47,7 +49,12 @@ impl Readable {
             Ok(session != 0 && records::chunk(view, chunk)?.is_some_and(|record| record.session == session))
         };
         Ok(match &answer.result {
-            Some(answer::Result::Layout(_) | answer::Result::Listing(_) | answer::Result::FileCheck(_)) => {
+            Some(
+                answer::Result::Layout(_)
+                | answer::Result::Listing(_)
+                | answer::Result::ListingWithXattr(_)
+                | answer::Result::FileCheck(_),
+            ) => {
                 if gets_ranges()? {
                     Readable::Extents
                 } else {
@@ -124,7 +131,13 @@ impl Capabilities {
             Some(answer::Result::Layout(Layout { chunks, extents, .. })) => {
                 (&mut chunks[..], has_ranges.then(|| by_chunk(extents.iter())))
             }
-            Some(answer::Result::Listing(Listing { chunks, details, .. })) => {
+            Some(
+                answer::Result::Listing(Listing { chunks, details, .. })
+                | answer::Result::ListingWithXattr(ListingWithXattr {
+                    listing: Some(Listing { chunks, details, .. }),
+                    ..
+                }),
+            ) => {
                 (&mut chunks[..], has_ranges.then(|| by_chunk(details.iter().flat_map(|file| &file.extents))))
             }
             Some(answer::Result::Chunk(chunk)) => {

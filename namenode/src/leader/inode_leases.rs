@@ -10,6 +10,7 @@
 //!
 //! Each invalidation is asked for and acknowledged once, however many changes and queries wait for it.
 //! A client that changes an inode itself gets a new lease with the invalidation ([`renewals`]).
+//! All inodes of a snapshot have one lease here ([`cairn_proto::snapshot::lease_of`]).
 
 pub mod renewals;
 

@@ -52,7 +52,10 @@ impl Version {
                 cluster.open(cred, cluster.stat(cred, at, false).await.at(path)?)
             }
             None => {
-                let layout = cluster.layout(cred, at, false, 0, AT_ONCE_BYTES).await.at(path)?;
+                let layout = match cluster.listed_snapshot_layout(known.inode) {
+                    Some(layout) => layout,
+                    None => cluster.layout(cred, at, false, 0, AT_ONCE_BYTES).await.at(path)?,
+                };
                 let attr = layout.attr.ok_or_else(|| path.fails(ErrorCode::Malformed))?;
                 let file = cluster.open(cred, attr);
                 if attr.size <= AT_ONCE_BYTES {

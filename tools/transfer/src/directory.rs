@@ -77,7 +77,8 @@ impl Copier {
         let options = &self.options;
         self.note_visit(job).await;
         // If the source cannot be listed, the target stays as it is.
-        let mut wanted = Listing::new(&job.from, &job.item, options.keeps).only(self.chosen(job));
+        let mut wanted =
+            Listing::new(&job.from, &job.item, options.keeps).for_reading().only(self.chosen(job));
         wanted.fill().await?;
         job.look_up().await?;
         if job.old.as_ref().is_none_or(|old| !old.is_directory()) {

@@ -32,10 +32,18 @@ pub struct Listing {
     /// The directory's id.
     id: (u64, u64),
     with_extended: bool,
+    purpose: Purpose,
     page: VecDeque<Item>,
     rest: Rest,
     /// Those of the chosen names that do not exist.
     pub(super) missing: Vec<Vec<u8>>,
+}
+
+/// What the caller needs of the listed files.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Attributes,
+    Content,
 }
 
 /// What follows the page.
@@ -58,10 +66,16 @@ impl Listing {
             side: side.clone(),
             id: (0, 0),
             with_extended: false,
+            purpose: Purpose::Attributes,
             page: VecDeque::new(),
             rest: Rest::Nothing,
             missing: Vec::new(),
         }
+    }
+
+    /// Declares that the files will be read, which then takes fewer requests in a snapshot.
+    pub(super) fn for_reading(self) -> Listing {
+        Listing { purpose: Purpose::Content, ..self }
     }
 
     /// Looks up these sorted names, if they are given, and no others.
@@ -150,7 +164,10 @@ impl Listing {
     async fn read_remote(&self, client: &Client, after: Bytes) -> Result<(VecDeque<Item>, Rest), Error> {
         let ask =
             fs::ListDirectory { at: Some(by_inode(self.id.1)), after, limit: PAGE as u32, details: false };
-        let (listing, extras) = client.cluster().list_with_extras(client.cred(), ask).await?;
+        let (listing, extras) = match self.purpose {
+            Purpose::Attributes => client.cluster().list_with_extras(client.cred(), ask).await?,
+            Purpose::Content => Box::pin(client.cluster().list_to_read(client.cred(), ask)).await?,
+        };
         let last = listing.entries.last().filter(|_| !listing.end);
         let rest = last.map_or(Rest::Nothing, |last| Rest::After(last.name.clone()));
         let (mut items, mut unknown, mut extras) = (Vec::new(), Vec::new(), extras.into_iter());

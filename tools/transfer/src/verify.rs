@@ -181,7 +181,8 @@ impl Verifier {
         items: &[Item; 2],
         running: &mut JoinSet<()>,
     ) -> Result<(), PathError> {
-        let [mut one, mut other] = [0, 1].map(|side| Listing::new(&sides[side], &items[side], true));
+        let [mut one, mut other] =
+            [0, 1].map(|side| Listing::new(&sides[side], &items[side], true).for_reading());
         while let Some(mut entries) = one.next_with(&mut other).await? {
             let below = entries.iter().flatten().next().map_or(Vec::new(), |item| joined(path, &item.name));
             if let Some(error) = failure(sides.each_ref(), entries.each_ref()) {

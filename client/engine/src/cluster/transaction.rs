@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_proto::limits::TRANSACTIONS;
+use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
 use fs::mutation::Op;
@@ -84,6 +85,36 @@ impl Cluster {
             }
             _ => malformed("list"),
         }
+    }
+
+    /// As [`Cluster::list_with_extras`] of a directory that is named by its number, for a caller that goes on to read the files.
+    /// If they are in a snapshot, [`Cluster::listed_snapshot_layout`] then knows the small ones, and reads of them fetch their
+    /// neighbours, too.
+    pub async fn list_to_read(
+        &self,
+        cred: &fs::Cred,
+        list: fs::ListDirectory,
+    ) -> Result<(fs::Listing, Vec<fs::EntryExtras>)> {
+        if !list.at.as_ref().is_some_and(|at| is_inside(at.inode)) {
+            // The directory of a mirror has a number of the present: only its files tell that it shows a snapshot.
+            let page = self.list_with_extras(cred, list.clone()).await?;
+            let mut attrs = page.0.entries.iter().filter_map(|entry| entry.attr);
+            if !attrs.any(|attr| is_inside(attr.inode) && attr.kind() == fs::FileKind::File) {
+                return Ok(page);
+            }
+        }
+
+        let epoch = self.client.channel.epoch();
+        let (mut listing, extras) =
+            self.list_with_extras(cred, fs::ListDirectory { details: true, ..list }).await?;
+        self.client.keep_snapshot_listing(&mut listing, epoch);
+        Ok((listing, extras))
+    }
+
+    /// Returns the attributes and the whole layout of a file in a snapshot, if [`Cluster::list_to_read`] has lately brought them.
+    /// The caller checks the permission. The snapshot may have been removed since.
+    pub fn listed_snapshot_layout(&self, inode: u64) -> Option<fs::Layout> {
+        self.client.listed_snapshot_layout(inode)
     }
 
     /// As [`Cluster::list`], with the value of an extended attribute of each entry; empty if it has none.

@@ -61,6 +61,12 @@ impl Names {
         self.count -= self.leased.remove(&directory).map_or(0, |known| known.names.len());
     }
 
+    /// As [`Names::remove`], for each directory that has ended.
+    pub(crate) fn remove_where(&mut self, has_ended: impl Fn(u64) -> bool) {
+        let ended = self.leased.extract_if(|directory, _| has_ended(*directory));
+        self.count -= ended.map(|(_, known)| known.names.len()).sum::<usize>();
+    }
+
     /// As [`Names::remove`], if a renewal may follow.
     pub(crate) fn suspend(&mut self, directory: u64, invalidation: u64) {
         self.ended.extend(self.leased.remove(&directory).map(|known| (directory, invalidation, known)));

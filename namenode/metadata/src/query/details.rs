@@ -24,7 +24,7 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 /// Maximum size of an access control list that is listed, in bytes: twelve entries. In a shared directory, each file has one.
 const MAX_LIST_BYTES: usize = 100;
 
-/// Returns the details of inodes of the present state, and the chunks that they name.
+/// Returns the details of inodes of the state that `view` shows, and the chunks that they name.
 pub(super) fn of(
     view: &dyn View,
     cred: &Cred,

@@ -7,6 +7,7 @@ use cairn_proto::fs::{
     NodeRef, Query, XattrNames, answer,
 };
 use cairn_proto::limits::MAX_LIST_PAGE;
+use cairn_proto::snapshot::number;
 use cairn_proto::{ErrorCode, path};
 
 use crate::error::ApplyResult;
@@ -133,6 +134,7 @@ fn renumber(result: &mut answer::Result, seq: u64, kept_number: Option<u64>) {
     let change_all = |listing: &mut Listing| {
         listing.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()).for_each(change);
         listing.directory.iter_mut().for_each(change);
+        listing.details.iter_mut().for_each(|details| details.inode = number(seq, details.inode));
     };
     match result {
         answer::Result::Attr(attr) => change(attr),

@@ -192,7 +192,7 @@ fn list(
             attr.has_tail |= delegation::is_held_by_other(view, caller, &shown.found.inode)?;
         }
         entries.push(DirectoryEntry { name: name.into(), attr: Some(attr) });
-        if request.details && shown.scope == LookupScope::Present && view.snapshot().is_none() {
+        if request.details && shown.scope == LookupScope::Present {
             detailed.push(shown.found);
         }
     }

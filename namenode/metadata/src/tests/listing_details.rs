@@ -43,10 +43,36 @@ fn a_listing_has_the_layouts_of_small_files_if_it_is_asked_to() {
     assert_eq!(details.version, cluster.stat("d/small").unwrap().version);
     let [chunk] = &listing.chunks[..] else { panic!("{:?}", listing.chunks) };
     assert_eq!((chunk.chunk, chunk.replicas.len()), (details.extents[0].chunk, 3));
-    cluster.run(Op::CreateSnapshot(CreateSnapshot { at: at("d"), name: "s".into() })).unwrap();
-    for plain in [list(&cluster, "d", false), list(&cluster, "d/.snapshot/s", true)] {
-        assert_eq!((plain.entries.len(), plain.details.len(), plain.chunks.len()), (3, 0, 0));
-    }
+    let plain = list(&cluster, "d", false);
+    assert_eq!((plain.entries.len(), plain.details.len(), plain.chunks.len()), (3, 0, 0));
+}
+
+#[test]
+fn details_in_a_snapshot_follow_its_content_and_its_permissions() {
+    let mut cluster = TestCluster::new();
+    cluster.mkdir("d").unwrap();
+    let open = file(&mut cluster, "d/open", &[0]);
+    file(&mut cluster, "d/secret", &[0]);
+    let change = |path, mode, size| {
+        Op::SetAttr(SetAttr { at: at(path), mode: Some(mode), size, ..Default::default() })
+    };
+    cluster.run(change("d/secret", 0o600, None)).unwrap();
+    let extents = cluster.extents(open);
+    let seq = cluster.snapshot("d", "s").unwrap().seq;
+
+    cluster.run(change("d/secret", 0o644, None)).unwrap();
+    cluster.run(change("d/open", 0o600, Some(0))).unwrap();
+    cluster
+        .run(Op::SetXattr(SetXattr { at: at("d/open"), name: "user.a".into(), ..Default::default() }))
+        .unwrap();
+
+    cluster.cred = user(1000);
+    let listing = list(&cluster, "d/.snapshot/s", true);
+    assert_eq!(with_layout(&listing), [cairn_proto::snapshot::number(seq, open)]);
+    let (details, attr) = (&listing.details[0], listing.entries[0].attr.unwrap());
+    assert_eq!((details.inode, details.version, details.no_xattrs), (attr.inode, attr.version, true));
+    assert_eq!(details.extents, extents);
+    assert_eq!(Vec::from_iter(listing.chunks.iter().map(|info| info.chunk)), [extents[0].chunk]);
 }
 
 #[test]

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use cairn_proto::ErrorCode;
 use cairn_proto::store::{Chunk, Inode, Meta, Session};
+use cairn_proto::{ErrorCode, snapshot};
 use prost::Message;
 
 use crate::confinement::Confinement;
@@ -68,7 +68,8 @@ pub(crate) struct Batch<'a> {
     pub removal_site: Site,
     /// Set while changes make no difference to snapshots, and no old records are kept for them.
     without_copy_on_write: bool,
-    /// Inodes that the running command has changed, other than [`Batch::without_copy_on_write`].
+    /// Inodes that the running command has changed, other than [`Batch::without_copy_on_write`]. Snapshots are named as
+    /// by [`snapshot::lease_of`].
     pub changed_inodes: Vec<u64>,
     /// Names that the running command has added, replaced or removed, with their directories.
     pub changed_names: Vec<(u64, Vec<u8>)>,
@@ -199,8 +200,26 @@ impl<'a> Batch<'a> {
         if table == Table::Inode && !self.without_copy_on_write {
             self.changed_inodes.extend(key::number(key, 0));
         }
+        if table == Table::SnapshotName {
+            self.note_snapshot_name(key);
+        }
         let old = self.overlay[table as usize].insert(Key::from_slice(key), value);
         self.undo.push((table, Key::from_slice(key), old));
+    }
+
+    /// Counts as changed the `.snapshot` in which a name is about to change, and the snapshot that loses the name.
+    fn note_snapshot_name(&mut self, name: &[u8]) {
+        self.changed_inodes.extend(key::number(name, 0).map(|directory| snapshot::number(0, directory)));
+
+        match self.get(Table::SnapshotName, name) {
+            Ok(old) => {
+                let seq = old.and_then(|seq| key::number(&seq, 0));
+                self.changed_inodes.extend(seq.map(|seq| snapshot::number(seq, 0)));
+            }
+            Err(error) => {
+                self.failure.get_or_insert(error);
+            }
+        }
     }
 
     pub fn set(&mut self, table: Table, key: &[u8], value: Vec<u8>) {

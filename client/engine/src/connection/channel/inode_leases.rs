@@ -14,7 +14,7 @@ use cairn_proto::fs::{
     Attr, Created, FileKind, NodeRef, Outcome, Stat, UpdateAtimes, answer, outcome, query,
 };
 use cairn_proto::path::is_plain_name;
-use cairn_proto::snapshot::is_inside;
+use cairn_proto::snapshot::{is_inside, is_snapshot_dir, is_whole_snapshot, lease_of};
 use cairn_proto::{Error, ErrorCode, path};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -66,11 +66,25 @@ struct Cache {
     loans: Loans,
     /// Invalidations that wait for loans, in order: the number before them, and the time at which the loans lapse.
     held: VecDeque<(u64, Instant)>,
+    snapshot_leases: SnapshotLeases,
 }
 
-/// Returns whether leases cover what `at` leads to.
+/// What is known of the leases that the leader grants on snapshots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum SnapshotLeases {
+    /// It may be of version 0.4.0 or older, which grants them and never ends them.
+    #[default]
+    Unproven,
+    /// It has listed details in a snapshot, which those versions do not.
+    Reliable,
+}
+
+/// Returns whether leases cover what `at` leads to. Of `.snapshot` they cover only the names.
 fn is_leasable(at: &Option<NodeRef>) -> bool {
-    at.as_ref().is_some_and(|at| !is_inside(at.inode) && (at.path.is_empty() || is_plain_name(&at.path)))
+    at.as_ref().is_some_and(|at| match at.path.is_empty() {
+        true => !is_snapshot_dir(at.inode),
+        false => is_plain_name(&at.path),
+    })
 }
 
 /// Returns whether the client asks for a lease on the answer to a query.
@@ -103,6 +117,17 @@ impl Cache {
         if !attr.delegated {
             self.attrs.extend(inodes.lease(attr).map(|lease| (attr.inode, lease)));
         }
+    }
+
+    /// Returns whether the leader will end its lease on what a query has found from this inode.
+    fn can_rely_on(&self, start: u64) -> bool {
+        !is_inside(start) || self.snapshot_leases == SnapshotLeases::Reliable
+    }
+
+    /// Drops the names and attributes in a snapshot, given the number of its lease.
+    fn remove_snapshot(&mut self, lease: u64) {
+        self.attrs.retain(|inode, _| lease_of(*inode) != lease);
+        self.names.remove_where(|directory| lease_of(directory) == lease);
     }
 
     fn attr(&self, inode: u64) -> Option<Attr> {
@@ -163,30 +188,39 @@ impl InodeLeases {
             .take_while(|(number, _)| *number > invalidation)
             .map(|&(_, inode)| inode)
             .collect();
+        let is_late = |inode: u64| late.contains(&lease_of(inode));
+
+        if let answer::Result::Listing(listing) = answer
+            && listing.details.first().is_some_and(|details| is_inside(details.inode))
+        {
+            cache.snapshot_leases = SnapshotLeases::Reliable;
+        }
+
         match (op, answer) {
             (query::Op::Stat(ask), answer) => {
-                let Some(at) = &ask.at else { return };
+                let Some(at) = ask.at.as_ref().filter(|at| cache.can_rely_on(at.inode)) else { return };
                 let found = match answer {
                     answer::Result::Attr(attr) => Some(attr),
                     answer::Result::Error(error) if error.code == ErrorCode::NotFound as u32 => None,
                     _ => return,
                 };
-                if !at.path.is_empty() && !late.contains(&at.inode) {
+                if !at.path.is_empty() && !is_late(at.inode) {
                     cache.names.add(at.inode, at.path.clone(), found.map(|attr| attr.inode));
                 }
-                if let Some(attr) = found.filter(|attr| !late.contains(&attr.inode)) {
+                if let Some(attr) = found.filter(|attr| !is_late(attr.inode)) {
                     cache.add_attr(attr, &self.inodes);
                 }
             }
             (query::Op::List(ask), answer::Result::Listing(listing)) => {
-                let Some(directory) = ask.at.as_ref().map(|at| at.inode) else { return };
-                let is_current = !late.contains(&directory);
+                let directory = ask.at.as_ref().map(|at| at.inode);
+                let Some(directory) = directory.filter(|inode| cache.can_rely_on(*inode)) else { return };
+                let is_current = !is_late(directory);
                 for entry in &listing.entries {
                     let Some(attr) = &entry.attr else { continue };
                     if is_current && is_plain_name(&entry.name) {
                         cache.names.add(directory, entry.name.clone(), Some(attr.inode));
                     }
-                    if !late.contains(&attr.inode) {
+                    if !is_late(attr.inode) {
                         cache.add_attr(attr, &self.inodes);
                     }
                 }
@@ -250,6 +284,9 @@ impl InodeLeases {
             let invalidation = number.saturating_sub(back as u64);
             cache.attrs.remove(inode);
             cache.renewed.remove(inode);
+            if is_whole_snapshot(*inode) {
+                cache.remove_snapshot(*inode);
+            }
             match self.wants_renewals() {
                 true => cache.names.suspend(*inode, invalidation),
                 false => cache.names.remove(*inode),
@@ -313,7 +350,8 @@ impl InodeLeases {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, ListDirectory, Listing};
+    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, InodeDetails, ListDirectory, Listing};
+    use cairn_proto::snapshot::number;
 
     use super::*;
     use crate::fake::at;
@@ -415,6 +453,53 @@ mod tests {
         let files = [7, 8].map(|inode| AtimeUpdate { inode, atime_ns: 5, version: 0 }).to_vec();
         leases.inodes.note_reads(&UpdateAtimes { files });
         assert_eq!(leases.stat(&at(7, "")).unwrap().unwrap().atime_ns, 5);
+    }
+
+    /// Has the leases learn a listing of directory 1 in a snapshot, in which `a` is inode 7.
+    fn list_snapshot(leases: &InodeLeases, seq: u64, details: Vec<InodeDetails>, invalidation: u64) {
+        let attr = Some(Attr { inode: number(seq, 7), ..Attr::default() });
+        let entries = vec![DirectoryEntry { name: "a".into(), attr }];
+        let ask = ListDirectory { at: Some(at(number(seq, 1), "")), ..ListDirectory::default() };
+        let listing = answer::Result::Listing(Listing { entries, details, ..Listing::default() });
+        leases.learn(&query::Op::List(ask), &listing, invalidation);
+    }
+
+    fn details(seq: u64) -> Vec<InodeDetails> {
+        vec![InodeDetails { inode: number(seq, 7), ..InodeDetails::default() }]
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_invalidation_ends_the_leases_in_one_snapshot() {
+        let leases = InodeLeases::default();
+        let known = |seq| [found(&leases, number(seq, 1), "a"), found(&leases, number(seq, 7), "")];
+        leases.renew(Instant::now(), TRUST);
+        list_snapshot(&leases, 3, details(3), 0);
+        list_snapshot(&leases, 4, details(4), 0);
+        assert_eq!(known(3), [Some(number(3, 7)); 2]);
+
+        leases.invalidate(&[number(3, 0)], 1);
+        assert_eq!((known(3), known(4)), ([None; 2], [Some(number(4, 7)); 2]));
+        list_snapshot(&leases, 3, details(3), 0);
+        assert_eq!(known(3), [None; 2], "the invalidation has overtaken this answer");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn leases_on_snapshots_are_not_taken_from_a_leader_that_would_never_end_them() {
+        let leases = InodeLeases::default();
+        let known = || {
+            leases.renew(Instant::now(), TRUST);
+            leases.learn(&stat(number(0, 1), "s"), &attr(number(3, 1)), 0);
+            list_snapshot(&leases, 3, Vec::new(), 0);
+            [found(&leases, number(0, 1), "s"), found(&leases, number(3, 1), "a")]
+        };
+        assert_eq!(known(), [None; 2]);
+
+        list_snapshot(&leases, 4, details(4), 0);
+        assert_eq!(known(), [Some(number(3, 1)), Some(number(3, 7))]);
+        assert!(wants_lease(&stat(number(0, 1), "s")) && !wants_lease(&stat(number(0, 1), "")));
+
+        leases.end();
+        assert_eq!(known(), [None; 2], "the next leader may be older");
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::acl;
 use cairn_proto::capability::Ranges;
-use cairn_proto::fs::{Attr, ChunkInfo, InodeDetails, Layout};
+use cairn_proto::fs::{Attr, ChunkInfo, DirectoryEntry, FileKind, InodeDetails, Layout};
+use cairn_proto::snapshot::is_inside;
 use prost::Message;
 use tokio::time::Instant;
 
@@ -26,11 +27,13 @@ pub(super) struct Listed {
     /// the files of one page each.
     chunks: HashMap<u64, Vec<(ChunkInfo, Option<Instant>)>>,
     chunk_bytes: usize,
+    /// The attributes of files in snapshots, for readers without leases. They never change.
+    snapshot_files: HashMap<u64, Attr>,
 }
 
 impl Listed {
     pub(super) fn is_full(&self) -> bool {
-        self.inodes.len() >= MAX_INODES || self.chunk_bytes >= MAX_CHUNK_BYTES
+        self.inodes.len().max(self.snapshot_files.len()) >= MAX_INODES || self.chunk_bytes >= MAX_CHUNK_BYTES
     }
 
     /// Adds the details of one page.
@@ -43,6 +46,22 @@ impl Listed {
             self.inodes.insert(details.inode, details);
         }
         chunks.iter().for_each(|info| self.add_chunk(info, now));
+    }
+
+    /// Adds the attributes of those entries that are files in a snapshot.
+    pub(super) fn learn_snapshot_files(&mut self, entries: &[DirectoryEntry]) {
+        let attrs = entries.iter().filter_map(|entry| entry.attr);
+        let files = attrs.filter(|attr| is_inside(attr.inode) && attr.kind() == FileKind::File);
+        self.snapshot_files.extend(files.map(|attr| (attr.inode, attr)));
+    }
+
+    /// Returns the whole layout of a file in a snapshot.
+    pub(super) fn snapshot_layout(&self, inode: u64, now: Instant) -> Option<Layout> {
+        let attr = self.snapshot_files.get(&inode)?;
+        match attr.size {
+            0 => Some(Layout { attr: Some(*attr), end: true, ..Layout::default() }),
+            _ => self.layout(attr, now),
+        }
     }
 
     /// Updates those of the chunks that are known, so that one query for a layout serves all files in its chunk.

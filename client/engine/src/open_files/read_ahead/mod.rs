@@ -53,6 +53,20 @@ impl Client {
         self.channel.traffic().admit_request(&fs::Cred::root()).await;
         let answer = self.namespace.query(&fs::Cred::root(), fs::query::Op::List(ask)).await?;
         let mut listing = extract!(answer, fs::answer::Result::Listing, "list")?;
+        self.keep_details(&mut listing, epoch);
+        Ok(listing)
+    }
+
+    /// Takes the details out of a listing in a snapshot that was asked for in `epoch`, and keeps them with its files' attributes.
+    pub(crate) fn keep_snapshot_listing(&self, listing: &mut fs::Listing, epoch: u64) {
+        self.keep_details(listing, epoch);
+        let state = &mut *self.known();
+        if state.epoch == epoch {
+            state.listed.learn_snapshot_files(&listing.entries);
+        }
+    }
+
+    fn keep_details(&self, listing: &mut fs::Listing, epoch: u64) {
         let (details, chunks) = (std::mem::take(&mut listing.details), std::mem::take(&mut listing.chunks));
         let state = &mut *self.known();
         if state.epoch == epoch {
@@ -63,7 +77,6 @@ impl Client {
             details.iter().for_each(|details| state.neighbours.add(&details.extents));
             state.listed.learn(details, chunks, Instant::now());
         }
-        Ok(listing)
     }
 
     /// Returns the state, emptied if it may be from another leader: restored namenodes give out versions a second time.
@@ -81,6 +94,11 @@ impl Client {
         let layout = self.known().listed.layout(attr, Instant::now())?;
         // Under a delegation, this client counts versions by itself.
         (!self.namespace.delegations.has(attr.inode)).then_some(layout)
+    }
+
+    /// As [`crate::Cluster::listed_snapshot_layout`].
+    pub(crate) fn listed_snapshot_layout(&self, inode: u64) -> Option<fs::Layout> {
+        self.known().listed.snapshot_layout(inode, Instant::now())
     }
 
     /// Returns all extended attributes of an inode, if a listing has told them, and the inode is leased in that version.
