@@ -79,7 +79,7 @@ fn listed_files_of_a_snapshot_are_read_after_compaction_has_moved_them() {
     if !can_mount() {
         return;
     }
-    let shape = ["--namenodes", "1", "--datanodes", "1", "--chunk-size", "1M"];
+    let shape = ["--namenodes", "1", "--datanodes", "1", "--chunk-size", "1M", "--session-lease", "5"];
     let cluster = Cluster::up(&[&shape[..], &["--garbage-grace", "6", "--compact-after", "1"]].concat());
     let (tree, point) = (cluster.scratch("tree"), Mounted(MountPoint::new()));
     make_files(&tree, 1);
@@ -109,7 +109,7 @@ fn listed_files_of_a_snapshot_are_read_after_compaction_has_moved_them() {
 
 #[test]
 fn a_tenant_reads_ahead_only_what_it_could_read_in_the_snapshot() {
-    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1", "--secure"]);
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--secure", "--no-short-circuit"]);
     let (tree, copy, ca) = (cluster.scratch("tree"), cluster.scratch("copy"), cluster.dir().join("ca"));
     make_files(&tree, 1);
     cluster.ok(&["put", text(&tree), "/d"]);
