@@ -180,6 +180,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The mirror {{ $labels.directory }} is more than two days behind its source"
+      # From the node exporter's textfile collector (docs/backup.md). The range keeps the alert when that machine is down.
+      - alert: CairnResticBackupOld
+        expr: time() - max by (directory) (max_over_time(restic_cairn_last_success_timestamp_seconds[14d])) > 2 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.directory }} has no successful backup from the last two days"
+          description: "`journalctl -u 'cairn-restic@*'` on the backup machine has the cause."
       - alert: CairnSlowCommits
         expr: >-
           histogram_quantile(0.99, sum by (le) (rate(cairn_raft_commit_duration_seconds_bucket[5m]))) > 0.5

@@ -22,3 +22,6 @@ scrape_configs:
   # Only mounts that were given an address (`http` in section [mount]).
   - job_name: cairn-mount
     static_configs: [{ targets: ["web1:7680"] }]
+  # The node exporter of the machine that runs backups with restic (docs/backup.md).
+  - job_name: node
+    static_configs: [{ targets: ["nn1:9100"] }]
