@@ -22,6 +22,8 @@ cairn_ops::settings! {
         dirs: Vec<PathBuf> = Vec::new(), "";
         /// Storage classes of the directories: `DIR=NAME` for one, `NAME` for all others. Unless set, `ssd` or `hdd` as the kernel reports.
         classes: Vec<ClassLabel> = Vec::new(), "";
+        /// Count all data directories as encrypted, for encryption that the kernel does not show: ZFS, self-encrypting drives, cloud volumes.
+        assume_encrypted: bool = false, "";
         /// Directories of `dirs` whose replicas are moved to the others, so that their disks can be removed.
         drain: Vec<PathBuf> = Vec::new(), "";
         /// Maximum rate at which replicas are moved out of them, in MiB per second; 0: no limit.
@@ -164,6 +166,7 @@ impl Config {
         StoreConfig {
             dirs: self.dirs.clone(),
             classes: self.dirs.iter().filter_map(|dir| Some((dir.clone(), self.class_of(dir)?))).collect(),
+            assume_encrypted: self.assume_encrypted,
             reserve_bytes: self.reserve_bytes,
             capacity_limit: self.capacity_limit_bytes,
             bypass_page_cache: self.bypass_page_cache,

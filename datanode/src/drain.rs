@@ -1,7 +1,7 @@
 //! A thread that drains data directories into the others, as the configuration demands.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::{Builder, JoinHandle, park_timeout};
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use crate::store::Store;
 /// Interval between scans for remaining replicas: open replicas are moved once they are sealed, failed moves
 /// are retried.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which a drainer that waits looks whether the datanode is registered.
+const ADMISSION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The drainer of one datanode. Dropping it stops the thread; a partly moved replica stays where it was.
 pub struct Drainer {
@@ -21,13 +23,16 @@ pub struct Drainer {
 }
 
 impl Drainer {
-    /// Starts draining at up to `bytes_per_second`; 0: no limit.
-    pub fn start(store: Arc<Store>, bytes_per_second: u64) -> Result<Drainer> {
+    /// Starts draining at up to `bytes_per_second`; 0: no limit. `node`: the datanode's number, 0 until it is registered.
+    pub fn start(store: Arc<Store>, node: Arc<AtomicU32>, bytes_per_second: u64) -> Result<Drainer> {
         let stopping = Arc::new(AtomicBool::new(false));
         let stop = stopping.clone();
         let thread = Builder::new()
             .name("drain".into())
-            .spawn(move || run(&store, bytes_per_second, &stop))
+            .spawn(move || {
+                wait_for_admission(&store, &node, &stop);
+                run(&store, bytes_per_second, &stop);
+            })
             .map_err(|error| ErrorCode::Unavailable.because(format!("draining: {error}")))?;
         Ok(Drainer { stopping, thread: Some(thread) })
     }
@@ -40,6 +45,14 @@ impl Drop for Drainer {
             thread.thread().unpark();
             let _ = thread.join();
         }
+    }
+}
+
+/// Waits while the cluster may still refuse a directory. With a replica in it, it would not be refused any more.
+fn wait_for_admission(store: &Store, node: &AtomicU32, stopping: &AtomicBool) {
+    let is_undecided = || node.load(Ordering::Relaxed) == 0 && store.has_new_plain_directories();
+    while is_undecided() && !stopping.load(Ordering::Acquire) {
+        park_timeout(ADMISSION_INTERVAL);
     }
 }
 

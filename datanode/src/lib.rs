@@ -110,7 +110,10 @@ async fn serve(config: Config, mut shutdown: watch::Receiver<bool>) -> Result<()
     let advertise = config.advertised(server.local_addr());
     let drainer = match config.drain.is_empty() {
         true => None,
-        false => Some(Drainer::start(store.clone(), config.drain_mib_per_second.saturating_mul(1 << 20))?),
+        false => {
+            let node = server.shared().node_handle().clone();
+            Some(Drainer::start(store.clone(), node, config.drain_mib_per_second.saturating_mul(1 << 20))?)
+        }
     };
     let scrubber = Arc::new(Scrubber::start(store.clone(), config.scrub())?);
     let executor = Executor::new(

@@ -87,6 +87,12 @@ impl LocalNode for Arc<NamenodeSession> {
     fn join(&self, registered: &Registered) -> Result<impl Send> {
         self.store.adopt_cluster(&registered.cluster_id)?;
         self.store.adopt_incarnation(registered.incarnation)?;
+
+        // Only at the first registration: later, a chain may be about to write to an empty directory.
+        if registered.require_encryption && self.node.load(Ordering::Relaxed) == 0 {
+            self.store.refuse_new_plain_directories();
+        }
+
         // Before the number: a registered datanode can receive requests for chunks.
         if let Some(keys) = &registered.keys {
             self.trust.set_keys(&registered.cluster_id, keys);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_host::Env;
 use cairn_host::disk::{self, SharedDisk};
 use cairn_host::tls;
+use cairn_proto::fs::Encryption;
 use cairn_proto::limits::{
     CHUNK_SIZE, DEFAULT_REPLICATION, MAX_CHUNK_SIZE, MAX_REPLICATION, SESSION_LEASE_MS,
 };
@@ -21,6 +22,8 @@ cairn_ops::settings! {
     pub struct Config {
         /// Directory of the log, the store and the identity; locked by one process at a time.
         dir: PathBuf = PathBuf::new(), "";
+        /// Count the directory as encrypted, for encryption that the kernel does not show: ZFS, self-encrypting drives, cloud volumes.
+        assume_encrypted: bool = false, "";
         /// Listening address.
         listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7400)), "";
         /// Address that other machines connect to, `host:port`; else `listen`, unless that is 0.0.0.0.
@@ -113,6 +116,14 @@ cairn_ops::settings! {
 }
 
 impl Config {
+    /// Returns whether the directory is encrypted.
+    pub(crate) fn encryption(&self) -> Encryption {
+        match self.assume_encrypted {
+            true => Encryption::Assumed,
+            false => cairn_ops::encryption::detect(&*self.disk, &self.dir),
+        }
+    }
+
     /// Checks every option and fills in what follows from others: the advertised address, and the peers, sorted.
     pub fn checked(mut self) -> Result<Config, Error> {
         let bad = |what: String| Err(ErrorCode::Invalid.because(what));

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cairn_host::blocking::run_blocking;
 use cairn_host::disk::{self, FileType, SharedDisk, Space};
-use cairn_proto::fs::NamenodeDisk;
+use cairn_proto::fs::{Encryption, NamenodeDisk};
 use cairn_proto::ladder::{self, Ladder, SpaceStep, Supply};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -91,6 +91,7 @@ pub struct DiskSpace {
     ballast: Ballast,
     dir: PathBuf,
     segment_bytes: u64,
+    encryption: Encryption,
     state: Arc<Mutex<State>>,
 }
 
@@ -106,10 +107,16 @@ impl DiskSpace {
             ballast,
             dir: dir.into(),
             segment_bytes: segment_bytes.into(),
+            encryption: Encryption::Unknown,
             state,
         };
         space.measure(0);
         space
+    }
+
+    /// Adds the encryption of the directory to the reports.
+    pub fn with_encryption(self, encryption: Encryption) -> DiskSpace {
+        DiskSpace { encryption, ..self }
     }
 
     /// Returns the disk on which the store and the log can use the ballast.
@@ -119,7 +126,7 @@ impl DiskSpace {
 
     /// Returns the last measurement, if there is one.
     pub fn report(&self) -> Option<NamenodeDisk> {
-        self.state.lock().report
+        self.state.lock().report.map(|report| NamenodeDisk { encryption: self.encryption.into(), ..report })
     }
 
     /// Measures the disk for as long as the store is open.
@@ -230,7 +237,13 @@ impl DiskSpace {
     fn publish(&self, sizes: Sizes) {
         let ladder = sizes.ladder();
         let (step, room, lacks_inodes) = (ladder.step(), ladder.room(), ladder.lacks_inodes());
-        let report = NamenodeDisk { capacity: sizes.space.total, room, step: step.into(), lacks_inodes };
+        let report = NamenodeDisk {
+            capacity: sizes.space.total,
+            room,
+            step: step.into(),
+            lacks_inodes,
+            ..NamenodeDisk::default()
+        };
         let before = self.state.lock().report.replace(report).unwrap_or_default().step();
         if step > before {
             tracing::warn!(

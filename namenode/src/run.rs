@@ -65,7 +65,8 @@ pub async fn run_checked(mut config: Config, shutdown: watch::Receiver<bool>) ->
     restore::require_finished(&*config.disk, &config.dir)?;
     replaced::require_current(&*config.disk, &config.dir)?;
     // Before the first write to the directory.
-    let space = DiskSpace::open(config.disk.clone(), &config.dir, config.log_segment_bytes);
+    let space = DiskSpace::open(config.disk.clone(), &config.dir, config.log_segment_bytes)
+        .with_encryption(config.encryption());
     config.disk = space.disk();
     if let Some(tls) = &tls {
         tls.keep_revocations(&config.dir).map_err(|error| ErrorCode::Invalid.because(error.to_string()))?;

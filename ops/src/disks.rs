@@ -71,7 +71,10 @@ pub(crate) fn reasons(status: &fs::ClusterStatus) -> Vec<Reason> {
 
 /// Returns a namenode's disk as JSON.
 pub(crate) fn as_json(disk: fs::NamenodeDisk) -> Value {
-    json!({"capacity": disk.capacity, "room": disk.room, "step": disk.step().name(), "lacks_inodes": disk.lacks_inodes})
+    json!({
+        "capacity": disk.capacity, "room": disk.room, "step": disk.step().name(), "lacks_inodes": disk.lacks_inodes,
+        "encryption": crate::encryption::name(disk.encryption()),
+    })
 }
 
 /// Writes the step of each node.

@@ -162,6 +162,7 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
     }
     reasons.extend(crate::classes::reasons(status));
     reasons.extend(crate::disks::reasons(status));
+    reasons.extend(crate::encryption::reasons(status));
     reasons.extend(crate::certificates::reasons(status));
     reasons.extend(crate::backups::reasons(status));
     reasons.extend(clock_step(status.clock_step_s));

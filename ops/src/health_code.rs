@@ -99,6 +99,9 @@ codes! {
     /// A datanode's disk runs out of inodes.
     InodesLow => "INODES_LOW",
         "Remove other programs' files from the disk (`df -i`), or drain it and format it with more inodes.";
+    /// The cluster requires encryption, and a disk lacks it.
+    DiskNotEncrypted => "DISK_NOT_ENCRYPTED",
+        "Move the node's directories to encrypted disks, or set `assume_encrypted` if something other than dm-crypt encrypts them.";
     /// A namenode's disk is nearly full.
     NamenodeDiskLow => "NAMENODE_DISK_LOW",
         "Enlarge the disk, or move backups and other programs' files off it.";

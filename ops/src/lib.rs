@@ -11,6 +11,7 @@ pub mod certificates;
 pub mod classes;
 pub mod config_key;
 pub mod disks;
+pub mod encryption;
 pub mod events;
 pub mod health;
 pub mod health_code;

@@ -98,6 +98,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
         },
     });
     whole["classes"] = classes::as_json(&fs);
+    whole["encryption"] = crate::encryption::as_json(status);
     whole["summary"] = summary.as_json();
     whole
 }
@@ -125,7 +126,7 @@ pub fn disk_json(disk: &fs::DiskInfo) -> Value {
     json!({
         "path": disk.path, "capacity": disk.capacity, "available": disk.available, "used": disk.used,
         "replicas": disk.replicas, "step": disk.step().name(), "lacks_inodes": disk.lacks_inodes,
-        "class": classes::name(disk.storage_class),
+        "class": classes::name(disk.storage_class), "encryption": crate::encryption::name(disk.encryption()),
     })
 }
 

@@ -53,6 +53,7 @@ pub async fn run(client: Client, args: Df) -> Result<()> {
             "cluster_id": stats.cluster_id,
             "capacity": stats.capacity,
             "used": used,
+            "compression_saved_bytes": stats.saved_bytes,
             "available": stats.available,
             "available_to_files": default.content_of(stats.available),
             "live_bytes": stats.live_bytes,
@@ -97,6 +98,11 @@ pub async fn run(client: Client, args: Df) -> Result<()> {
         table.row(vec![name, shown(capacity), used, shown(available), String::new()]);
     }
     output::print(table.render(0))?;
+
+    if stats.saved_bytes > 0 {
+        let saved = output::size(stats.saved_bytes);
+        client.report.note(format!("compression saves at least {saved} of the used raw space"));
+    }
     for path in &args.paths {
         note_quota(&client, path).await;
     }

@@ -5,91 +5,24 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use crate::loop_disk::{Format, LoopDisk};
 use crate::mounting::can_mount;
-use crate::prerequisites::missing;
 use crate::support::{Cluster, text};
 
-/// `EXT4_IOC_SHUTDOWN`, and its flag for leaving the journal unwritten.
-const SHUTDOWN: libc::Ioctl = 0x8004_587d_u32 as libc::Ioctl;
-const WITHOUT_FLUSH: u32 = 2;
 /// Longer than a mount delays the commit of written data.
 const UNTIL_COMMITTED: Duration = Duration::from_secs(6);
 
-/// A file system in a file, whose power can be cut.
-struct Disk {
-    image: PathBuf,
-    at: PathBuf,
-    _dir: tempfile::TempDir,
-}
-
-impl Disk {
-    /// Returns `None` if no loop device is available. On CI one must be.
-    fn new() -> Option<Disk> {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let disk = Disk { image: dir.path().join("image"), at: dir.path().join("disk"), _dir: dir };
-        File::create(&disk.image).and_then(|image| image.set_len(2 << 30)).expect("an image");
-        fs::create_dir(&disk.at).expect("a mount point");
-        let made = Command::new("mkfs.ext4").args(["-q", "-F", text(&disk.image)]).status();
-        if made.is_ok_and(|status| status.success()) && disk.mount() {
-            return Some(disk);
-        }
-        missing("no ext4 image can be mounted, which takes root, mkfs.ext4 and loop devices");
-        None
-    }
-
-    fn mount(&self) -> bool {
-        let args = ["-t", "ext4", "-o", "loop", text(&self.image), text(&self.at)];
-        Command::new("mount").args(args).status().is_ok_and(|status| status.success())
-    }
-
-    /// Discards everything that was not synced and fails all later writes.
-    fn cut_power(&self) {
-        let root = File::open(&self.at).expect("the disk");
-        // SAFETY: the request takes a pointer to a number, which lives until it returns.
-        let done = unsafe { libc::ioctl(root.as_raw_fd(), SHUTDOWN, &WITHOUT_FLUSH) };
-        assert_eq!(done, 0, "{}", std::io::Error::last_os_error());
-    }
-
-    /// Mounts what the disk has kept. The old file system may stay mounted for a while: in killed processes, and in other
-    /// tests with mount namespaces of their own. So this is a copy.
-    fn restore_power(&self) {
-        let kept = self.image.with_extension("kept");
-        let copied = Command::new("cp").arg("--sparse=always").args([&self.image, &kept]).status();
-        assert!(copied.is_ok_and(|status| status.success()), "no copy of the disk");
-        fs::rename(&kept, &self.image).expect("a disk");
-        let _ = Command::new("umount").args(["-l", text(&self.at)]).status();
-        assert!(self.mount());
-    }
-
-    fn unmount(&self) -> bool {
-        Command::new("umount")
-            .arg(&self.at)
-            .stderr(Stdio::null())
-            .status()
-            .is_ok_and(|status| status.success())
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        if !self.unmount() {
-            let _ = Command::new("umount").args(["-l", text(&self.at)]).status();
-        }
-    }
-}
-
-/// A mounted cluster on such a disk. The cluster is dropped before the disk.
+/// A mounted cluster on a disk whose power can be cut. The cluster is dropped before the disk.
 struct Site {
     cluster: Cluster,
     point: PathBuf,
-    disk: Disk,
+    disk: LoopDisk,
 }
 
 impl Site {
@@ -97,7 +30,7 @@ impl Site {
         if !can_mount() {
             return None;
         }
-        let disk = Disk::new()?;
+        let disk = LoopDisk::new(Format::Ext4, 2 << 30)?;
         let point = tempfile::tempdir().expect("a mount point").keep();
         let shape = ["--namenodes", "3", "--datanodes", "3", "--no-short-circuit", "--mount", text(&point)];
         Some(Site { cluster: Cluster::up_on(&disk.at, &shape), point, disk })

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use cairn_host::disk::{self, Disk, DiskLock, SharedDisk};
+use cairn_proto::fs::Encryption;
 use cairn_proto::ladder::Supply;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::{ErrorCode, Result};
@@ -27,13 +28,20 @@ pub use space::SpaceUsage;
 /// Maximum number of sealed chunks in each directory whose files are kept open between reads.
 const OPEN_FILES: usize = 256;
 
+/// The kind of disk that a directory is on, as configured or as detected at the start.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Medium {
+    pub class: StorageClass,
+    pub encryption: Encryption,
+}
+
 /// An open data directory, locked against other processes.
 #[derive(Debug)]
 pub struct Directory {
     disk: SharedDisk,
     path: PathBuf,
     device: u64,
-    class: StorageClass,
+    medium: Medium,
     reserve: u64,
     pub(super) usage: Arc<SpaceUsage>,
     reports: Arc<PendingReports>,
@@ -86,7 +94,7 @@ impl Directory {
     pub(super) fn new(
         TrackedDisk { disk, hang_detector }: TrackedDisk,
         path: PathBuf,
-        class: StorageClass,
+        medium: Medium,
         lock: Option<Box<dyn DiskLock>>,
         reserve: u64,
         usage: Arc<SpaceUsage>,
@@ -98,7 +106,7 @@ impl Directory {
             disk,
             path,
             device,
-            class,
+            medium,
             reserve,
             usage,
             reports,
@@ -151,7 +159,12 @@ impl Directory {
 
     /// Returns the storage class of its disk.
     pub fn class(&self) -> StorageClass {
-        self.class
+        self.medium.class
+    }
+
+    /// Returns whether its disk is encrypted.
+    pub fn encryption(&self) -> Encryption {
+        self.medium.encryption
     }
 
     /// Returns the path of a chunk's data file.

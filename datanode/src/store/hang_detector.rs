@@ -145,6 +145,16 @@ impl Disk for WatchedDisk {
         self.disk.is_rotational(path)
     }
 
+    fn is_encrypted(&self, path: &Path) -> bool {
+        let _guard = self.detector.begin("stat");
+        self.disk.is_encrypted(path)
+    }
+
+    fn footprint(&self, path: &Path) -> Option<u64> {
+        let _guard = self.detector.begin("statfs");
+        self.disk.footprint(path)
+    }
+
     fn machine(&self) -> Option<u64> {
         self.disk.machine()
     }

@@ -1,6 +1,7 @@
 //! The space, the failed directories and the replicas of a store, as the datanode reports them to the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_host::disk::Space;
@@ -15,6 +16,7 @@ impl Store {
     /// Returns the space and the number of replicas, for a heartbeat. Directories on one device count its
     /// space once.
     pub fn space(&self) -> DiskSpace {
+        self.measure_savings();
         self.space_by(|dir| dir.measure())
     }
 
@@ -28,6 +30,8 @@ impl Store {
         let mut space = DiskSpace {
             used: self.usage.used(),
             failed_dirs: self.lost.len() as u32,
+            plain_dirs: Some(self.count_plain_directories()),
+            saved_bytes: self.saved_bytes.load(Ordering::Relaxed),
             ..DiskSpace::default()
         };
         let (mut devices, mut open) = (BTreeSet::new(), BTreeSet::new());
@@ -106,6 +110,7 @@ impl Store {
                 step,
                 lacks_inodes,
                 storage_class: dir.class().number(),
+                encryption: dir.encryption().into(),
             }
         });
         disks.collect()

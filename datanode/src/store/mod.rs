@@ -15,6 +15,7 @@ mod damage_tests;
 mod directory;
 mod drain;
 mod duplicates;
+mod encryption;
 pub mod format;
 mod grant;
 mod hang_detector;
@@ -40,6 +41,7 @@ mod relocate;
 mod remains;
 mod replica;
 mod running_hash;
+mod savings;
 mod seal;
 mod start_tasks;
 #[cfg(test)]
@@ -51,7 +53,7 @@ mod verify;
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use cairn_host::disk::{self, SharedDisk};
@@ -91,6 +93,8 @@ pub struct StoreConfig {
     pub dirs: Vec<PathBuf>,
     /// Storage classes of some of them; those of the others are detected.
     pub classes: BTreeMap<PathBuf, StorageClass>,
+    /// Whether all directories count as encrypted, whatever the kernel reports.
+    pub assume_encrypted: bool,
     /// Bytes of each file system that are left free.
     pub reserve_bytes: u64,
     /// Maximum number of bytes that all replicas together may hold.
@@ -106,6 +110,7 @@ impl Default for StoreConfig {
         StoreConfig {
             dirs: Vec::new(),
             classes: BTreeMap::new(),
+            assume_encrypted: false,
             reserve_bytes: 0,
             capacity_limit: None,
             bypass_page_cache: true,
@@ -138,6 +143,8 @@ pub struct Store {
     leaving: AtomicBool,
     /// No earlier version has to read the files any more: new chains may use journals.
     may_journal: AtomicBool,
+    /// Bytes that compression had saved at the last measurement.
+    saved_bytes: AtomicU64,
 }
 
 /// The exclusive right to create, seal, replace or delete the files of one chunk.

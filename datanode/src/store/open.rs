@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use cairn_host::disk::{Disk, DiskLock};
-use cairn_proto::fs::FailedDirectory;
+use cairn_ops::encryption;
+use cairn_proto::fs::{Encryption, FailedDirectory};
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -15,7 +16,7 @@ use uuid::Uuid;
 
 use super::absent_disks::{mount_point, why_absent};
 use super::classes::{ClassDigest, detect_class};
-use super::directory::{Directory, SpaceUsage};
+use super::directory::{Directory, Medium, SpaceUsage};
 use super::duplicates::DuplicateReplicas;
 use super::identity::{self, Identity};
 use super::lookup::Replicas;
@@ -87,7 +88,11 @@ impl Store {
         let tasks = found.into_iter().map(|opened| {
             let (ids, shared) = (ids.clone(), (config.reserve_bytes, usage.clone(), reports.clone()));
             let class = config.classes.get(&opened.path).copied();
-            (opened.path.clone(), opened.tracked.clone().begin(move |_| load(opened, class, &ids, shared)))
+            let encryption = config.assume_encrypted.then_some(Encryption::Assumed);
+            (
+                opened.path.clone(),
+                opened.tracked.clone().begin(move |_| load(opened, class, encryption, &ids, shared)),
+            )
         });
         let loaded = skipped.finish(tasks.collect())?;
         let mut loaded = confirm_duplicates(loaded, &mut skipped)?;
@@ -127,6 +132,7 @@ impl Store {
             released: Condvar::new(),
             leaving: AtomicBool::new(false),
             may_journal: AtomicBool::new(false),
+            saved_bytes: AtomicU64::new(0),
         })
     }
 
@@ -176,6 +182,7 @@ fn lock(path: PathBuf, tracked: TrackedDisk, known: &[Identity]) -> Result<Opene
 fn load(
     OpenedDirectory { path, tracked, lock, identity }: OpenedDirectory,
     class: Option<StorageClass>,
+    encryption: Option<Encryption>,
     (cluster_id, datanode): &(String, String),
     (reserve_bytes, usage, reports): (u64, Arc<SpaceUsage>, Arc<PendingReports>),
 ) -> Result<LoadedDirectory> {
@@ -186,7 +193,9 @@ fn load(
     };
     let mount_point = mount_point(&*tracked.disk, &path);
     let class = class.unwrap_or_else(|| detect_class(&*tracked.disk, &path));
-    let dir = Arc::new(Directory::new(tracked.clone(), path, class, lock, reserve_bytes, usage, reports));
+    let encryption = encryption.unwrap_or_else(|| encryption::detect(&*tracked.disk, &path));
+    let medium = Medium { class, encryption };
+    let dir = Arc::new(Directory::new(tracked.clone(), path, medium, lock, reserve_bytes, usage, reports));
     if is_read_only {
         dir.fence("the file system is read-only");
         let replicas = read_only::load(&dir, &identity.directory);

@@ -10,7 +10,10 @@
 //! - after a failed sync the content of the disk is unknown, even if a later sync succeeds.
 
 mod aio;
+mod devices;
 mod direct;
+mod dm_crypt;
+mod footprint;
 mod real;
 mod rotational;
 
@@ -121,6 +124,17 @@ pub trait Disk: Debug + Send + Sync {
 
     /// Returns whether the file system that holds `path` has a hard disk; `None` if that is unknown.
     fn is_rotational(&self, _path: &Path) -> Option<bool> {
+        None
+    }
+
+    /// Returns whether dm-crypt encrypts all disks of the file system that holds `path`.
+    fn is_encrypted(&self, _path: &Path) -> bool {
+        false
+    }
+
+    /// Returns the most bytes that all files on the file system of `path` take after compression, also those that are not
+    /// written back yet; `None` if it cannot compress, or does not tell.
+    fn footprint(&self, _path: &Path) -> Option<u64> {
         None
     }
 

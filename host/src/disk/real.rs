@@ -19,7 +19,7 @@ const ADVICE_BYTES: u64 = 512 << 10;
 
 /// The types of copy-on-write file systems in statfs(2).
 const COPY_ON_WRITE: [u32; 2] = [
-    0x9123_683e, // Btrfs
+    super::footprint::BTRFS,
     0x2fc1_2fc1, // ZFS
 ];
 
@@ -113,6 +113,14 @@ impl Disk for RealDisk {
 
     fn is_rotational(&self, path: &Path) -> Option<bool> {
         super::rotational::of_path(path)
+    }
+
+    fn is_encrypted(&self, path: &Path) -> bool {
+        super::dm_crypt::covers_path(path)
+    }
+
+    fn footprint(&self, path: &Path) -> Option<u64> {
+        super::footprint::of_path(path)
     }
 
     fn machine(&self) -> Option<u64> {

@@ -4,7 +4,7 @@ use cairn_proto::capability::RANGES_SETTING;
 use cairn_proto::fs::{
     ChangeSetting, Cred, Event, EventKind, ListSettings, Setting, SettingInfo, SettingList, answer, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::store::Meta;
 use cairn_proto::trash::{MAX_NAMES_SETTING, MIN_AGE_SETTING, UNLINKS_SETTING};
 use cairn_proto::{Error, ErrorCode};
@@ -26,6 +26,7 @@ pub const BACKUP_HOLD_MS: &str = "backup_hold_ms";
 pub const REPAIR_WAIT_MS: &str = "repair_wait_ms";
 /// Name of the setting for the fewest replicas of a new chunk.
 pub const MIN_REPLICAS: &str = "min_replicas";
+const REQUIRE_ENCRYPTION: &str = "require_encryption";
 const DEFAULT_REPLICATION: &str = "default_replication";
 /// Name of the setting for the trash, which has a command of its own, too.
 pub const TRASH_KEEP_MS: &str = "trash_keep_ms";
@@ -50,7 +51,7 @@ const fn define(
 }
 
 /// All settings. A new one needs a feature level of its own, because earlier versions reject it.
-const DEFINITIONS: [Definition; 14] = [
+const DEFINITIONS: [Definition; 15] = [
     define(
         BACKUP_HOLD_MS,
         "ms",
@@ -89,6 +90,12 @@ const DEFINITIONS: [Definition; 14] = [
         (0, 30 * DAY_MS),
         "longest wait for a full datanode before chunks not in danger are copied",
     ),
+    define(
+        REQUIRE_ENCRYPTION,
+        "switch",
+        (0, 1),
+        "disks that are not encrypted are reported, and new ones refused",
+    ),
     define(SAFE_MODE, "switch", (0, 1), "the cluster rejects changes"),
     define(
         "suspect_after_ms",
@@ -115,6 +122,7 @@ fn definitions(meta: &Meta) -> impl Iterator<Item = &'static Definition> + use<>
         REPAIR_WAIT_MS => level >= LEVEL_0_2,
         MIN_REPLICAS | RANGES_SETTING => level >= LEVEL_0_3,
         MAX_NAMES_SETTING | MIN_AGE_SETTING | UNLINKS_SETTING => level >= LEVEL_0_4,
+        REQUIRE_ENCRYPTION => level >= LEVEL_0_5,
         _ => true,
     })
 }
@@ -138,6 +146,11 @@ pub fn value(meta: &Meta, name: &str) -> Option<u64> {
 /// Returns the value of [`MIN_REPLICAS`].
 pub fn min_replicas(meta: &Meta) -> u64 {
     value(meta, MIN_REPLICAS).unwrap_or(1)
+}
+
+/// Returns whether the cluster requires encrypted disks.
+pub fn requires_encryption(meta: &Meta) -> bool {
+    value(meta, REQUIRE_ENCRYPTION) == Some(1)
 }
 
 /// Changes a setting, or goes back to the configuration of the namenodes.

@@ -9,6 +9,7 @@ use cairn_host::clock::Clock;
 use cairn_host::log_rate_limit::LogRateLimit;
 use cairn_host::net::Network;
 use cairn_host::tls::peer::PeerIdentity;
+use cairn_metadata::{records, settings};
 use cairn_ops::health::counted;
 use cairn_proto::control::membership_request::Action;
 use cairn_proto::control::namenode_server::Namenode;
@@ -20,7 +21,7 @@ use cairn_proto::control::{
     SetDatanodeRequest, SnapshotMetadataRequest, SucceedSessionReply, SucceedSessionRequest,
     namenode_message,
 };
-use cairn_proto::fs::AdminState;
+use cairn_proto::fs::{AdminState, Encryption};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::{Error, ErrorCode};
 use tokio::runtime::Handle;
@@ -148,6 +149,7 @@ impl NamenodeService {
         };
         match action {
             Action::Join => {
+                check_encryption(&member, request)?;
                 let _same_level = member.admission.lock().await;
                 check_joiner(&self.network, &member, &request.address).await?;
                 reply.id = member.group.admit(&request.address).await?;
@@ -164,6 +166,19 @@ impl NamenodeService {
         }
         Ok(reply)
     }
+}
+
+/// Refuses a joining namenode with a plain disk, if the cluster requires encryption.
+fn check_encryption(member: &Member, request: &MembershipRequest) -> Result<(), Error> {
+    let is_encrypted = matches!(request.encryption(), Encryption::DmCrypt | Encryption::Assumed);
+    if is_encrypted || !settings::requires_encryption(&member.view(records::meta)?.unwrap_or_default()) {
+        return Ok(());
+    }
+    Err(ErrorCode::NotPermitted.because(format!(
+        "namenode {} refused: its disk is not encrypted, and the cluster has `require_encryption` on; \
+         encrypt it or set `assume_encrypted`, and restart the namenode",
+        request.address
+    )))
 }
 
 /// Checks that a joining namenode is reachable at its address, and blank: a running member must not be

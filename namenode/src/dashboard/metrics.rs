@@ -40,6 +40,7 @@ impl MetricsSource for HttpStatus {
             cairn_ops::certificates::write_metrics(&status, page);
             cairn_ops::classes::write_metrics(&status, page);
             cairn_ops::disks::write_metrics(&status, page);
+            cairn_ops::encryption::write_metrics(&status, page);
             datanodes(&status, page);
             repair(&status, page);
             member.users.write_metrics(page);

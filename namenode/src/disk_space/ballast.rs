@@ -130,6 +130,10 @@ impl Disk for Ballast {
         self.0.disk.blocks()
     }
 
+    fn is_encrypted(&self, path: &Path) -> bool {
+        self.0.disk.is_encrypted(path)
+    }
+
     fn machine(&self) -> Option<u64> {
         self.0.disk.machine()
     }

@@ -189,6 +189,7 @@ async fn request_membership(config: &Config, address: &str) -> Option<Membership
     let request = MembershipRequest {
         action: Action::Join as i32,
         address: config.advertise.clone(),
+        encryption: config.encryption().into(),
         ..MembershipRequest::default()
     };
     let answer = async {

@@ -10,7 +10,9 @@ use cairn_cli::output;
 use cairn_datanode::store::detect_class;
 use cairn_host::disk::{DiskFile, RealDisk, Space};
 use cairn_host::mountinfo;
+use cairn_ops::encryption;
 use cairn_ops::health_code::HealthCode;
+use cairn_proto::fs::Encryption;
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 
 use super::finding::Findings;
@@ -203,6 +205,23 @@ pub fn show_classes(
             (None, class) => format!("storage class {class}, as the kernel reports"),
         };
         findings.fine("datanode", format!("{}: {text}", one.path.display()));
+    }
+}
+
+/// Shows whether the usable directories of a role are encrypted. `assumed`: what its configuration says instead.
+pub fn show_encryption(
+    directories: &[DirectoryFacts],
+    role: &'static str,
+    assumed: Option<Encryption>,
+    findings: &mut Findings,
+) {
+    for one in directories.iter().filter(|one| matches!(one.state, State::Usable(_))) {
+        let text = match assumed.unwrap_or_else(|| encryption::detect(&RealDisk, &one.path)) {
+            Encryption::DmCrypt => "encrypted by dm-crypt",
+            Encryption::Assumed => "encrypted, according to `assume_encrypted`",
+            Encryption::Plain | Encryption::Unknown => "not encrypted by dm-crypt",
+        };
+        findings.fine(role, format!("{}: {text}", one.path.display()));
     }
 }
 

@@ -34,6 +34,7 @@ use cairn_cli::{output, selection};
 use cairn_engine::Probe;
 use cairn_host::tls::right::Right;
 use cairn_ops::health_code::HealthCode;
+use cairn_proto::fs::Encryption;
 use cairn_proto::sort::SharedSort;
 use cairn_setup::ServerFile;
 use cairn_setup::install::{ACCOUNT, act_as_roles};
@@ -251,7 +252,10 @@ fn namenode(
         }
     };
     as_roles(role, file, findings, |findings| {
-        disk::check(&[disk::examine(&config.dir)], Purpose::namenode(), findings);
+        let directories = [disk::examine(&config.dir)];
+        disk::check(&directories, Purpose::namenode(), findings);
+        let assumed = config.assume_encrypted.then_some(Encryption::Assumed);
+        disk::show_encryption(&directories, role, assumed, findings);
     });
     certificates::check(role, config.tls.as_deref(), findings);
     let pid = port::check_all(role, [("listen", Some(config.listen)), ("http", config.http)], findings);
@@ -279,6 +283,8 @@ fn datanode(
         let directories = disk::examine_data_directories(&config.dirs);
         disk::check(&directories, Purpose::datanode(config.reserve_bytes), findings);
         disk::show_classes(&directories, &config, findings);
+        let assumed = config.assume_encrypted.then_some(Encryption::Assumed);
+        disk::show_encryption(&directories, role, assumed, findings);
     });
     certificates::check(role, config.tls.as_deref(), findings);
     let pid = port::check_all(role, [("listen", Some(config.listen)), ("http", config.http)], findings);
@@ -357,6 +363,7 @@ async fn cluster(connection: &Connection, findings: &mut Findings) -> Option<cai
             // A confined client may not list the settings.
             let settings = connected.settings().await.unwrap_or_default();
             cluster::explain_min_replicas(&status, &settings, findings);
+            findings.fine("cluster", cairn_ops::encryption::describe(&status));
             if machine.tls.is_some() {
                 rights::check_capabilities(&settings, findings);
             } else if status.snapshot_locks.is_some() {

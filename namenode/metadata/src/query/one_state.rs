@@ -276,6 +276,7 @@ pub fn stats(view: &dyn View) -> Result<FsStats, StoreError> {
         removed_names: removed.names,
         removed_bytes: removed.bytes,
         safe_mode: settings::value(&meta, settings::SAFE_MODE) == Some(1),
+        require_encryption: settings::requires_encryption(&meta),
         default_replication: meta.default_replication,
         chunk_size: meta.chunk_size,
         cluster_id: meta.cluster_id,

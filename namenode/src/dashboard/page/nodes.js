@@ -83,7 +83,7 @@ const datanodes = new Table("datanodes", {
 
 const disks = new Table("disks", {
   identity: (disk) => `${disk.node.node} ${disk.path}`, rows: 12, empty: "No datanode has reported its disks.",
-  words: (disk) => [`#${disk.node.node}`, disk.node.host, disk.node.rack, disk.path, disk.class, disk.state].join(" "),
+  words: (disk) => [`#${disk.node.node}`, disk.node.host, disk.node.rack, disk.path, disk.class, disk.state, disk.encryption].join(" "),
   columns: [
     { title: "Node", key: (disk) => nameOf(disk.node), cell: (disk) => [make("span", "name", nameOf(disk.node)), sub(`#${disk.node.node}`)] },
     {
@@ -97,6 +97,7 @@ const disks = new Table("disks", {
     },
     { title: "Used", className: "number", key: (disk) => disk.used, cell: (disk) => (disk.used === undefined ? "–" : bytes(disk.used)) },
     { title: "Replicas", className: "number", key: (disk) => disk.replicas, cell: (disk) => (disk.replicas === undefined ? "–" : number(disk.replicas)) },
+    { title: "Encryption", className: "after", key: (disk) => disk.encryption, cell: (disk) => disk.encryption ?? "–" },
   ],
 });
 
@@ -117,6 +118,7 @@ const namenodes = new Table("namenodes", {
     { title: "State", cell: (node) => pill(node.state) },
     { title: "Log", className: "number", cell: (node) => number(node.matched) },
     { title: "Behind", className: "number", cell: (node) => (node.leader ? "–" : counted(node.behind, "entry", "entries")) },
+    { title: "Encryption", className: "after", cell: (node) => node.disk?.encryption ?? "–" },
     version,
   ],
 });

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_metadata::records;
+use cairn_metadata::settings::requires_encryption;
 use cairn_planner::Node;
 use cairn_proto::control::{
     CorruptReplica, DatanodeMessage, HeartbeatAck, Inventory, InventoryPage, NamenodeMessage, OrderResult,
@@ -119,6 +120,7 @@ where
         .ok_or_else(not_leading)?;
     let (node, record, cluster_id) = register(shared, generation, &request, outgoing).await?;
     record_new_directories(shared, node, &request).await?;
+    let require_encryption = shared.read(records::meta)?.is_some_and(|meta| requires_encryption(&meta));
     let (heartbeat_ms, keys) = (HEARTBEAT_MS as u32, shared.capabilities.keys());
     let kind = Some(namenode_message::Kind::Registered(Registered {
         node,
@@ -128,6 +130,7 @@ where
         incarnation,
         calls_for_pages: request.pages_inventory,
         datanodes: datanodes as u32,
+        require_encryption,
     }));
     let message = NamenodeMessage { kind, ..NamenodeMessage::default() };
     let registration = shared

@@ -137,6 +137,7 @@ fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
     let free = available(&nodes);
     stats.garbage = stats.available.saturating_sub(free);
     stats.used = leader.replicas.registry.used();
+    stats.saved_bytes = leader.replicas.registry.saved_bytes();
     // Open chunks and compaction fill a part of what the capacity leaves out.
     stats.capacity = stats.capacity.max(stats.used.unwrap_or(0));
     stats.classes = class_status::spaces(leader, &reclaimed, stats);
@@ -171,6 +172,7 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, Now { ms: no
         info.used = space.used;
         info.replicas = space.replicas;
         info.failed_dirs = space.failed_dirs;
+        info.plain_dirs = space.plain_dirs;
     }
     if info.admin() == fs::AdminState::Maintenance && now_ns >= info.until_ns {
         // The record stays as it is when the time is over.
