@@ -5,7 +5,9 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use crate::isolation::become_cluster_root;
 use crate::prerequisites::missing;
+use crate::s3::client::S3;
 use crate::support::{Cluster, Killed, digest, make_file, text, voters};
 
 /// Starts a cluster with one datanode; `None` if its disk is encrypted.
@@ -102,4 +104,43 @@ fn a_namenode_with_a_plain_disk_joins_only_once_the_setting_is_off() {
 
     cluster.ok(&["config", "unset", "require_encryption"]);
     cluster.wait_for("two voters", |status| voters(status) == 2);
+}
+
+/// Starts a node anew, with a configuration by which its disks count as encrypted.
+fn restart_as_encrypted(cluster: &Cluster, name: &str) -> Killed {
+    let config = cluster.scratch("assuming.toml");
+    fs::write(&config, "[namenode]\nassume_encrypted = true\n[datanode]\nassume_encrypted = true\n").unwrap();
+    let line = fs::read_to_string(format!("/proc/{}/cmdline", cluster.pid(name))).unwrap();
+    let words = Vec::from_iter(line.split_terminator('\0'));
+
+    cluster.kill(name);
+    let mut command = Command::new(words[0]);
+    command.args(&words[1..]).env("CAIRN_CONFIG", config).stdout(Stdio::null()).stderr(Stdio::null());
+    Killed(command.spawn().unwrap())
+}
+
+#[test]
+fn the_s3_gateway_confirms_aes256_only_while_all_disks_are_encrypted() {
+    const HEADER: &str = "x-amz-server-side-encryption";
+    become_cluster_root();
+    let Some(cluster) = up_on_plain_disk() else { return };
+    let s3 = S3::numbered(&cluster, 1);
+    s3.put("/data", b"");
+    let put = |algorithm| s3.send("PUT", "/data/k", &[(HEADER, algorithm)], b"x");
+    assert!(put("AES256").text().contains("require_encryption"));
+    assert_eq!(s3.get("/data?encryption").status, 404);
+
+    cluster.ok(&["config", "set", "require_encryption", "on"]);
+    let _namenode = restart_as_encrypted(&cluster, "nn1");
+    cluster.wait_for("the plain datanode", |status| {
+        status["reasons"].to_string().contains("dn1 has no encryption")
+    });
+    cluster.wait_for("the other refusal", |_| put("AES256").text().contains("cairn doctor"));
+    assert_eq!(s3.get("/data/k").status, 404);
+
+    let _datanode = restart_as_encrypted(&cluster, "dn1");
+    cluster.wait_for("AES256", |_| put("AES256").status == 200);
+    assert_eq!(put("AES256").header(HEADER), Some("AES256"));
+    assert_eq!(s3.get("/data?encryption").all("SSEAlgorithm"), ["AES256"]);
+    assert_eq!(put("aws:kms").status, 501);
 }

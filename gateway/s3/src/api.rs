@@ -79,6 +79,7 @@ operations! {
         -> DeleteBucketPolicyOutput = bucket_settings::delete_absent;
     delete_bucket_encryption(DeleteBucketEncryptionInput)
         -> DeleteBucketEncryptionOutput = bucket_settings::delete_absent;
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = crate::encryption::get_of_bucket;
     delete_bucket_website(DeleteBucketWebsiteInput)
         -> DeleteBucketWebsiteOutput = bucket_settings::delete_absent;
     delete_bucket_replication(DeleteBucketReplicationInput)

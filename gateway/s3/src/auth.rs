@@ -132,6 +132,7 @@ impl S3Access for Api {
         }
         understood::check(operation, &call.headers, &parameters)?;
         check_version(query::find(&parameters, "versionId"))?;
+        gateway.check_encryption(&call).await?;
         extensions.insert(Arc::new(call));
         Ok(())
     }

@@ -10,6 +10,7 @@ use cairn_ops::metrics::{MetricsSource, MetricsWriter};
 use cairn_proto::Result;
 
 use crate::config::Config;
+use crate::encryption::KnownCoverage;
 use crate::expiry_clock::ExpiryClock;
 use crate::key_cache::KeyCache;
 use crate::key_path::BucketDirectory;
@@ -38,6 +39,8 @@ pub struct Gateway {
     pub ledger: tokio::sync::Mutex<Ledger>,
     /// The time by which objects and uploads expire.
     pub expiry_clock: ExpiryClock,
+    /// Whether the disks are encrypted.
+    pub encryption: KnownCoverage,
     /// Counters.
     pub metrics: Metrics,
     /// Whether it is ready, or stops.

@@ -16,6 +16,7 @@ mod caller;
 mod checksum;
 mod digests;
 mod document;
+mod encryption;
 mod error;
 mod headers;
 mod hidden;

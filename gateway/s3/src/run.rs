@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::encryption::KnownCoverage;
 use crate::expiry_clock::ExpiryClock;
 use crate::gateway::Gateway;
 use crate::key_cache::KeyCache;
@@ -87,6 +88,7 @@ async fn connect(config: Config, client: cairn_engine::Config, process: Process)
     Ok(Gateway {
         buckets: BucketDirectory::new(&config.directory),
         keys: KeyCache::default(),
+        encryption: KnownCoverage::default(),
         content: ContentReader::default(),
         memory: Budget::new(config.request_memory_mib << 10),
         response_memory: Budget::new(config.request_memory_mib << 10),

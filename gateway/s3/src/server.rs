@@ -28,7 +28,7 @@ use crate::region::RegionalSignature;
 use crate::request_body::RequestBody;
 use crate::resource::{locate, split_host};
 use crate::verified::{self, MAX_DOCUMENT, Verified};
-use crate::{cors, document, form, signature};
+use crate::{cors, document, encryption, form, signature};
 
 struct Server {
     gateway: Arc<Gateway>,
@@ -118,6 +118,7 @@ impl Server {
         }
         let (bucket, has_key) = locate(&gateway.config.domains, &head.uri, &head.headers);
         let mut allowed = None;
+        let encryption = head.headers.get(encryption::HEADER).filter(|value| !value.is_empty()).cloned();
         head.extensions.insert(operation.clone());
         let request = Request::from_parts(head, body);
         let answered = async {
@@ -140,6 +141,9 @@ impl Server {
         };
         let mut response = or_error(answered.await);
         response.headers_mut().extend(allowed.unwrap_or_default());
+        if let Some(algorithm) = encryption.filter(|_| response.status().is_success()) {
+            response.headers_mut().insert(encryption::HEADER, algorithm);
+        }
         // A cache must not give the answer for one page, or for none, to another.
         response.headers_mut().insert(header::VARY, HeaderValue::from_static("Origin"));
         response

@@ -19,7 +19,7 @@ const TRAILER: Words = "x-amz-trailer=x-amz-checksum-crc32|x-amz-checksum-crc32c
     x-amz-checksum-sha1|x-amz-checksum-sha256";
 /// Its operations check the value, because that depends on the settings.
 const ACL: Words = "x-amz-acl";
-const NEW_OBJECT: Words = "x-amz-meta-* x-amz-tagging \
+const NEW_OBJECT: Words = "x-amz-meta-* x-amz-tagging x-amz-server-side-encryption=AES256 \
     x-amz-checksum-algorithm=CRC32|CRC32C|CRC64NVME|SHA1|SHA256";
 const IF_TAG: Words = "if-match if-none-match";
 const READ: Words = "range if-range if-modified-since if-unmodified-since ?partNumber ?versionId";
@@ -66,7 +66,7 @@ fn words(operation: &str) -> Option<&'static [Words]> {
         }
         "PutBucketTagging" | "PutObjectTagging" => &["?tagging ?versionId", CHECKSUM, TRAILER],
         "DeleteBucketPolicy" => &["?policy"],
-        "DeleteBucketEncryption" => &["?encryption"],
+        "GetBucketEncryption" | "DeleteBucketEncryption" => &["?encryption"],
         "DeleteBucketWebsite" => &["?website"],
         "DeleteBucketReplication" => &["?replication"],
         "DeleteBucketOwnershipControls" => &["?ownershipControls"],
@@ -105,7 +105,6 @@ fn words(operation: &str) -> Option<&'static [Words]> {
 pub fn never_configured(operation: &str) -> Option<&'static str> {
     Some(match operation {
         "GetBucketPolicy" | "GetBucketPolicyStatus" => "NoSuchBucketPolicy",
-        "GetBucketEncryption" => "ServerSideEncryptionConfigurationNotFoundError",
         "GetBucketWebsite" => "NoSuchWebsiteConfiguration",
         "GetBucketReplication" => "ReplicationConfigurationNotFoundError",
         "GetBucketOwnershipControls" => "OwnershipControlsNotFoundError",
