@@ -17,6 +17,8 @@ const FILE_BYTES: u64 = 4 << 20;
 fn start_packed(cluster: &Cluster, disk: &LoopDisk, host: &str) -> Killed {
     let log = fs::File::create(cluster.dir().join(format!("logs/{host}.log"))).expect("a log");
     let mut command = cluster.command(&["datanode", "--listen", "127.0.0.1:0", "--host", host]);
+    // The rack of the other datanodes: with a second one, each class would have to be in both.
+    command.args(["--rack", "/rack1"]);
     command.args(["--reserve", "0", "--class", "packed", "--dir", text(&disk.at.join("data"))]);
     Killed(command.stdout(Stdio::null()).stderr(log).spawn().expect("cairn starts"))
 }
