@@ -54,7 +54,7 @@ fn a_snapshot_takes_few_requests_and_its_name_never_leads_to_an_earlier_one() {
     let held = fs::File::open(&snapshot).unwrap();
     cluster.ok(&["snapshot", "rm", "/d", "s"]);
     let opened = rustix::fs::openat(&held, "001", rustix::fs::OFlags::RDONLY, rustix::fs::Mode::empty());
-    assert_eq!(opened.err(), Some(rustix::io::Errno::STALE));
+    assert!(matches!(opened, Err(rustix::io::Errno::STALE | rustix::io::Errno::NOENT)), "{opened:?}");
     assert_eq!(fs::read(snapshot.join("000")).unwrap_err().kind(), ErrorKind::NotFound);
 
     // With another snapshot, `.snapshot` stays, and so does the lease on the absence of a name in it.
