@@ -212,7 +212,7 @@ mod tests {
         status.datanodes[1].plain_dirs = Some(1);
         status.datanodes[1].disks = vec![disk("/a", Encryption::DmCrypt), disk("/b", Encryption::Plain)];
         assert_eq!(coverage(&status), Coverage::Incomplete);
-        assert_eq!(texts(&status), ["datanode 2 has no encryption on /b"]);
+        assert_eq!(texts(&status), ["datanode host:2 has no encryption on /b"]);
 
         status.fs = None;
         assert_eq!(coverage(&status), Coverage::NotRequired);
@@ -223,7 +223,7 @@ mod tests {
     fn a_node_that_has_not_reported_never_counts_as_encrypted() {
         let mut status = cluster();
         status.datanodes[0].plain_dirs = None;
-        assert_eq!(texts(&status), ["datanode 1 is too old to report whether its disks are encrypted"]);
+        assert_eq!(texts(&status), ["datanode host:1 is too old to report whether its disks are encrypted"]);
 
         status.datanodes[0].set_liveness(Liveness::Dead);
         assert_eq!(coverage(&status), Coverage::Unconfirmed);
