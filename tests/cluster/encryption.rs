@@ -56,7 +56,7 @@ fn a_plain_disk_with_data_is_reported_and_stays_in_use_after_a_restart() {
     assert_eq!(status["encryption"]["coverage"], "incomplete");
     assert_eq!(datanode(&status, "dn1")["failed_dirs"], 0);
     let shown = String::from_utf8(cluster.run(&["doctor"]).stdout).unwrap();
-    assert!(shown.contains("DISK_NOT_ENCRYPTED") && shown.contains("0 of 2 nodes are encrypted"), "{shown}");
+    assert!(shown.contains("DISK_NOT_ENCRYPTED") && shown.contains("dn1 has no encryption"), "{shown}");
 }
 
 #[test]
@@ -142,5 +142,6 @@ fn the_s3_gateway_confirms_aes256_only_while_all_disks_are_encrypted() {
     cluster.wait_for("AES256", |_| put("AES256").status == 200);
     assert_eq!(put("AES256").header(HEADER), Some("AES256"));
     assert_eq!(s3.get("/data?encryption").all("SSEAlgorithm"), ["AES256"]);
+    s3.send("PUT", "/data/k", &[(HEADER, "AES256"), ("x-amz-copy-source", "/data/k")], b"").ok();
     assert_eq!(put("aws:kms").status, 501);
 }

@@ -42,7 +42,14 @@ fn a_tree_is_recovered_after_ransomware_with_a_client_certificate() {
         assert!(!refused.status.success() && report.contains(cause), "{line}: {report}");
     }
 
-    cluster.ok(&["snapshot", "restore", "--delete", "/up/data", "good"]);
+    // A snapshot of its own is in the way of the restore.
+    assert!(on_desk(&["mkdir", "/up/data/note"]).status.success());
+    assert!(on_desk(&["snapshot", "create", "/up/data/note", "s"]).status.success());
+    let restore = ["snapshot", "restore", "--delete", "/up/data", "good"];
+    assert!(cluster.fails(&restore).contains("note has snapshots"));
+    cluster.ok(&["snapshot", "rm", "/up/data/note", "s"]);
+
+    cluster.ok(&restore);
     fs::remove_dir_all(&garbled).unwrap();
     cluster.ok(&["get", "/up/data", text(&garbled)]);
     assert_eq!(digests(&garbled), digests(&tree));

@@ -61,8 +61,9 @@ pub async fn copy(call: &Call, input: CopyObjectInput) -> Result<CopyObjectOutpu
     let replaces =
         |name| call.header(name).is_some_and(|directive| directive.eq_ignore_ascii_case("REPLACE"));
     let algorithm = Algorithm::of_request(&call.headers)?;
-    let names_class = call.header(storage_class::HEADER).is_some();
-    if from == to && !replaces("x-amz-metadata-directive") && algorithm.is_none() && !names_class {
+    let names_storage =
+        [storage_class::HEADER, crate::encryption::HEADER].iter().any(|name| call.header(name).is_some());
+    if from == to && !replaces("x-amz-metadata-directive") && algorithm.is_none() && !names_storage {
         bail!(
             InvalidRequest,
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata."

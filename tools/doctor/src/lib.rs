@@ -33,6 +33,7 @@ use cairn_cli::exit::Usage;
 use cairn_cli::{output, selection};
 use cairn_engine::Probe;
 use cairn_host::tls::right::Right;
+use cairn_ops::encryption;
 use cairn_ops::health_code::HealthCode;
 use cairn_proto::fs::Encryption;
 use cairn_proto::sort::SharedSort;
@@ -363,7 +364,10 @@ async fn cluster(connection: &Connection, findings: &mut Findings) -> Option<cai
             // A confined client may not list the settings.
             let settings = connected.settings().await.unwrap_or_default();
             cluster::explain_min_replicas(&status, &settings, findings);
-            findings.fine("cluster", cairn_ops::encryption::describe(&status));
+            // Otherwise the warnings have named the nodes.
+            if encryption::coverage(&status) != encryption::Coverage::Incomplete {
+                findings.fine("cluster", encryption::describe(&status));
+            }
             if machine.tls.is_some() {
                 rights::check_capabilities(&settings, findings);
             } else if status.snapshot_locks.is_some() {

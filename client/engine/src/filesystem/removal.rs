@@ -64,7 +64,11 @@ impl FileSystem {
         }
         let mut first = None;
         self.remove_all(at, |kept| _ = first.get_or_insert(kept)).await?;
-        first.map_or(Ok(()), |kept: RemoveError| Err(kept.error.with_detail(kept.path.display().to_string())))
+        let Some(RemoveError { path, error }) = first else { return Ok(()) };
+
+        // That code alone does not tell a snapshot from a mirror or a lock.
+        let cause = if error.code == ErrorCode::Busy { format!(": {}", error.detail) } else { String::new() };
+        Err(error.with_detail(format!("{}{cause}", path.display())))
     }
 
     /// Removes a file or a tree for good, as `rm -r` does: it goes on after what the user may not remove, and calls `kept`
