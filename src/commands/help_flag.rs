@@ -54,16 +54,16 @@ mod tests {
 
     #[test]
     fn help_is_no_success_for_a_line_that_asks_for_work() {
-        for line in ["sync -avh a b", "sync a b -h", "chown -h 1 /a", "touch -h help", "-h host rm /a"] {
+        for line in ["put -vh a b", "put a b -h", "chown -h 1 /a", "touch -h help", "-h host rm /a"] {
             assert_eq!(exit_code(line), Some(2), "{line}");
         }
-        assert_eq!(exit_code("ls -lh /"), None);
+        assert_eq!(["ls -lh /", "sync -avh a b"].map(exit_code), [None; 2]);
     }
 
     #[test]
     fn a_request_for_help_succeeds() {
         for line in
-            ["-h", "sync -h", "--config c trash ls --log=info -h", "help put", "put -help", "rm /a --help"]
+            ["-h", "put -h", "--config c trash ls --log=info -h", "help put", "put -help", "rm /a --help"]
         {
             assert_eq!(exit_code(line), Some(0), "{line}");
         }

@@ -1,122 +1,129 @@
 //! What `cairn sync` checks before it changes anything.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
-
 use anyhow::{Result, bail};
-use cairn_cli::exit::{self, Usage};
 use cairn_cli::path_error::PathError;
-use cairn_proto::fs::FileKind;
 use cairn_transfer::overlap::{Overlap, overlaps};
 use cairn_transfer::pattern::Excluded;
-use cairn_transfer::{Item, Job, Listing, Options, Side};
+use cairn_transfer::{Item, Layer, Listing, Options, Side, joined};
 
 /// The directory that a new file system has.
 const LOST_AND_FOUND: &[u8] = b"lost+found";
+const SAME: &str = "FROM and TO are the same; nothing was changed";
+const SOURCE_IN_TARGET: &str = "FROM lies in TO, and would be removed or changed; nothing was changed";
 
-/// Returns the job that makes TO like FROM, if that is safe. Its paths have no symbolic links, which the command might remove
-/// while it needs them. A single file that goes into a directory gets its name there.
-pub async fn checked(from: Side, to: Side, options: &Options, force: bool) -> Result<Job> {
-    let Some(root) = from.item(true, true).await? else { bail!("FROM does not exist; nothing was changed") };
-    if options.only.is_some() && !root.is_directory() {
-        bail!("--files-from needs a directory as FROM; nothing was changed");
-    }
-    let to = match to.item(true, false).await? {
-        Some(old) if old.is_directory() && !root.is_directory() => to.real().await?.below(from.name()),
-        Some(_) => to.real().await?,
-        None if to.must_be_directory() && !root.is_directory() => {
-            bail!("TO ends with a slash, and there is no such directory; nothing was changed")
-        }
-        None => to,
-    };
-    let from = from.real().await?;
-    refuse_overlap(&from, &to, &root, options).await?;
-    if let Some(old) = to.item(false, false).await?.filter(|_| root.is_directory()) {
-        if !old.is_directory() {
-            bail!("FROM is a directory, and TO is not; nothing was changed");
-        }
-        // FROM may be a disk that is new or not mounted.
-        if options.delete
-            && !force
-            && !has_content(&from, &root, &options.excluded).await?
-            && has_content(&to, &old, &options.excluded).await?
-        {
-            bail!(
-                "FROM is empty, or has only lost+found and what is left out, and --delete would remove everything in TO; --force does it"
-            );
-        }
-    }
-    Ok(Job::new(from, root, to))
+/// What `--delete` does if a source is an empty directory, which may be a disk that is new or not mounted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum EmptySource {
+    Refused,
+    Copied,
 }
 
-/// Rejects a line that was written for rsync, if rsync would treat FROM itself differently: a symbolic link, an excluded
-/// file, or a directory without a slash. `from` and `to` are the arguments as they were written.
-pub async fn refuse_other_meaning(
-    source: &Side,
-    excluded: &Excluded,
-    from: &OsStr,
-    to: &OsStr,
+/// Rejects the copy of a file onto itself, or onto a directory that has it.
+pub async fn check_file(from: &Side, to: &Side) -> Result<()> {
+    match overlaps(from, to).await?.first() {
+        None => Ok(()),
+        Some(overlap) if overlap.in_target.is_empty() => bail!(SAME),
+        Some(_) => bail!(SOURCE_IN_TARGET),
+    }
+}
+
+/// Rejects sources that cannot safely be copied into the directory `to`.
+pub async fn check_directory(
+    sources: &[Layer],
+    to: &Side,
+    options: &Options,
+    empty: EmptySource,
 ) -> Result<()> {
-    if source.must_be_directory() || source.means_content() || source.name().is_empty() {
-        return Ok(());
-    }
+    for source in sources {
+        let name = &source.origin.path;
+        if to.reserves(name).await? {
+            bail!("nothing was changed: the cluster keeps /{} for itself; exclude it", name.escape_ascii());
+        }
 
-    let Some(root) = source.item(false, false).await? else { return Ok(()) };
-    if root.attr.kind() == FileKind::Symlink {
-        bail!(Usage(
-            "FROM is a symbolic link: sync would follow it, whereas rsync copies the link; name its target, or list \
-             the link in --files-from".into()
-        ));
-    }
-    if !root.is_directory() {
-        if excluded.has(source.name(), false) {
-            bail!(Usage("FROM is excluded: rsync would copy nothing; remove the pattern to copy it".into()));
+        for overlap in overlaps_of(source, to).await? {
+            refuse_overlap(&overlap, name, sources, options).await?;
         }
-        return Ok(());
-    }
-
-    let content = exit::name(Path::new(from).join(""));
-    let inner = exit::name(Path::new(to).join(OsStr::from_bytes(source.name())));
-    bail!(Usage(format!(
-        "FROM has no slash at its end: TO itself would become like it, whereas rsync fills {inner}; write \
-         `{content} {inner}` for that, or `{content} {}` for TO itself",
-        exit::name(to)
-    )))
-}
-
-/// Rejects sides of which one would change, or copy without end, because the other is in it. `root` is FROM itself.
-async fn refuse_overlap(from: &Side, to: &Side, root: &Item, options: &Options) -> Result<()> {
-    for Overlap { in_source, in_target } in overlaps(from, to).await? {
-        if root.is_directory() && (options.excluded.covers(&in_source) || options.excluded.covers(&in_target))
-        {
-            continue;
-        }
-        if in_target.is_empty() && in_source.is_empty() {
-            bail!("FROM and TO are the same; nothing was changed");
-        }
-        if !in_source.is_empty() {
-            let inner = String::from_utf8_lossy(&in_source);
-            bail!(
-                "TO lies in FROM, and would be copied into itself; nothing was changed; --exclude '/{inner}' leaves it out"
-            );
-        }
-        // Without --delete, only names that FROM has are touched.
-        let first = in_target.split(|&byte| byte == b'/').next().unwrap_or_default();
-        if options.delete || !root.is_directory() || from.below(first).item(false, false).await?.is_some() {
-            bail!("FROM lies in TO, and would be removed or changed; nothing was changed");
+        if options.delete && empty == EmptySource::Refused && source.item.is_directory() {
+            refuse_emptying(source, &options.excluded).await?;
         }
     }
     Ok(())
 }
 
-async fn has_content(side: &Side, top: &Item, excluded: &Excluded) -> Result<bool, PathError> {
+/// Returns what a source shares with `to`. A symbolic link is where its name is, and not where it leads.
+async fn overlaps_of(Layer { origin, item }: &Layer, to: &Side) -> Result<Vec<Overlap>, PathError> {
+    if item.is_directory() {
+        return overlaps(&origin.from, to).await;
+    }
+
+    let of_parent =
+        overlaps(&origin.from.parent(), to).await?.into_iter().filter(|it| it.in_source.is_empty());
+    Ok(of_parent.map(|it| Overlap { in_target: joined(&it.in_target, &origin.path), ..it }).collect())
+}
+
+/// Rejects an overlap by which the source `name` would change, or be copied without end.
+async fn refuse_overlap(overlap: &Overlap, name: &[u8], sources: &[Layer], options: &Options) -> Result<()> {
+    let Overlap { in_source, in_target } = overlap;
+    let is_excluded = options.excluded.covers(in_target);
+    if !in_source.is_empty() {
+        let inner = joined(name, in_source);
+        if is_excluded || options.excluded.covers(&inner) {
+            return Ok(());
+        }
+        let inner = String::from_utf8_lossy(&inner);
+        bail!(
+            "TO lies in FROM, and would be copied into itself; nothing was changed; --exclude '/{inner}' leaves it out"
+        );
+    }
+    if in_target.is_empty() {
+        bail!(SAME);
+    }
+
+    // For rsync, a pattern does not keep a file from replacing a directory.
+    if is_excluded && !options.dialect.is_rsync() {
+        return Ok(());
+    }
+    let first = in_target.split(|&byte| byte == b'/').next().unwrap_or_default();
+    for Layer { origin, .. } in sources {
+        let is_touched = match origin.path.is_empty() {
+            true if options.delete && !is_excluded => true,
+            true => {
+                let namesake = origin.from.below(first).item(false, false).await?;
+                namesake.is_some_and(|it| !options.excluded.has(first, it.is_directory()))
+            }
+            false => origin.path == first,
+        };
+        if is_touched {
+            bail!(SOURCE_IN_TARGET);
+        }
+    }
+    Ok(())
+}
+
+/// Rejects an empty directory whose copy is not empty.
+async fn refuse_emptying(Layer { origin, item }: &Layer, excluded: &Excluded) -> Result<()> {
+    let Some(old) = origin.to.item(false, false).await?.filter(Item::is_directory) else { return Ok(()) };
+
+    // The copier reports a source that cannot be read, and removes nothing from its copy.
+    let is_empty = matches!(has_content(&origin.from, item, &origin.path, excluded).await, Ok(false));
+    if is_empty && has_content(&origin.to, &old, &origin.path, excluded).await? {
+        let name =
+            if origin.path.is_empty() { String::new() } else { format!("/{}", origin.path.escape_ascii()) };
+        bail!(
+            "FROM is empty, or has only lost+found and what is left out, and --delete would remove everything in TO{name}; --force does it"
+        );
+    }
+    Ok(())
+}
+
+/// Whether the directory `top` has anything to copy. Patterns know it as `path`.
+async fn has_content(side: &Side, top: &Item, path: &[u8], excluded: &Excluded) -> Result<bool, PathError> {
     let mut entries = Listing::new(side, top, false);
     while let Some(item) = entries.next().await? {
         if item.name != LOST_AND_FOUND
             && !item.is_special()
             && !item.is_draft()
-            && !excluded.has(&item.name, item.is_directory())
+            && !excluded.has(&joined(path, &item.name), item.is_directory())
             && !side.reserves(&item.name).await?
         {
             return Ok(true);

@@ -1,11 +1,12 @@
-//! The flags that mark a line as written for rsync. Such a line is refused if it would mean something else here.
+//! The flags that mark a line as written for rsync. Such a line means what it means to rsync, or is refused.
 
 use cairn_cli::exit::Usage;
+use cairn_transfer::{Dialect, Extras};
 use clap::{ArgAction, Args};
 
 #[derive(Args, Default, PartialEq, Eq)]
 pub struct RsyncFlags {
-    /// Read the line as rsync does; the same as -rlptgo. A directory FROM needs a slash at its end
+    /// Read the line as rsync does, where DIR becomes TO/DIR and DIR/ becomes TO; the same as -rlptgo
     #[arg(short, long, action = ArgAction::Count)]
     archive: u8,
     /// With -a and --files-from: copy all below the listed directories
@@ -26,17 +27,45 @@ pub struct RsyncFlags {
     /// Part of -a
     #[arg(short, long, action = ArgAction::Count, hide = true)]
     owner: u8,
-    /// Accepted with -a, and without effect; so are -H -A -X -S -D -z --partial --numeric-ids --stats
+    /// With -a: also copy hard links
+    #[arg(short = 'H', long, action = ArgAction::Count)]
+    hard_links: u8,
+    /// With -a: also copy ACLs
+    #[arg(short = 'A', long, action = ArgAction::Count)]
+    acls: u8,
+    /// With -a: also copy extended attributes
+    #[arg(short = 'X', long, action = ArgAction::Count)]
+    xattrs: u8,
+    /// With -a: the same as --delete
+    #[arg(long, alias = "del", action = ArgAction::Count, hide = true)]
+    pub delete_during: u8,
+    /// With -a: as --delete, but only after all files are copied
+    #[arg(long, alias = "delete-delay", action = ArgAction::Count)]
+    pub delete_after: u8,
+    /// Accepted with -a, and without effect; so are -h -z -S -W -D --info --partial --numeric-ids --stats
     #[arg(short = 'P', long, action = ArgAction::Count)]
-    #[arg(short_aliases = ['H', 'A', 'X', 'S', 'D', 'z'])]
-    #[arg(aliases = ["partial", "numeric-ids", "compress", "stats"])]
+    #[arg(short_aliases = ['z', 'S', 'W', 'D'])]
+    #[arg(aliases = ["compress", "sparse", "whole-file", "partial", "numeric-ids", "stats", "mkpath"])]
     progress: u8,
+    /// Accepted with -a, and without effect
+    #[arg(short = 'h', long, action = ArgAction::Count, hide = true)]
+    human_readable: u8,
+    /// Accepted with -a, and without effect
+    #[arg(long, value_name = "FLAGS", hide = true)]
+    info: Vec<String>,
 }
 
 impl RsyncFlags {
-    /// Whether any of them is given.
-    pub fn are_given(&self) -> bool {
-        *self != RsyncFlags::default()
+    /// Returns whose rules the line follows.
+    pub fn dialect(&self) -> Dialect {
+        if *self == RsyncFlags::default() {
+            return Dialect::Own;
+        }
+        Dialect::Rsync(Extras {
+            hard_links: self.hard_links > 0,
+            acls: self.acls > 0,
+            xattrs: self.xattrs > 0,
+        })
     }
 
     /// Rejects flags with which rsync would leave alone what `sync` changes. `has_list`: `--files-from` is given.
@@ -51,12 +80,12 @@ impl RsyncFlags {
         ];
         let missing: String =
             parts.into_iter().filter(|(_, count)| *count == 0).map(|(letter, _)| letter).collect();
-        if !self.are_given() || self.archive > 0 || missing.is_empty() {
+        if !self.dialect().is_rsync() || self.archive > 0 || missing.is_empty() {
             return Ok(());
         }
         Err(Usage(format!(
             "rsync's flags lack -{missing}: sync always copies whole trees with their links, modes, times and owners; \
-             add -a, or keep the rights of TO with `cairn put -f FROM/. TO` (or get, or cp -r)"
+             add -a only if TO is to get all of these"
         )))
     }
 }
@@ -70,11 +99,11 @@ mod tests {
     #[test]
     fn flags_must_ask_for_all_that_sync_does() {
         let check = |line: &str, has_list: bool| {
-            let command = RsyncFlags::augment_args(Command::new("sync"));
+            let command = RsyncFlags::augment_args(Command::new("sync").disable_help_flag(true));
             let matches = command.try_get_matches_from(line.split(' ')).unwrap();
             RsyncFlags::from_arg_matches(&matches).unwrap().check(has_list)
         };
-        for line in ["sync", "sync -azPHAX --stats", "sync -rlptgoD"] {
+        for line in ["sync", "sync -ahzPHAX --stats --info=progress2", "sync -rlptgoD"] {
             assert!(check(line, false).is_ok(), "{line}");
         }
         for (line, missing) in [("sync -rt", "-lpgo:"), ("sync -z", "-rlptgo:"), ("sync -lptgo", "-r:")] {

@@ -7,6 +7,7 @@ mod habits;
 mod interruptions;
 mod like_find;
 mod like_rsync;
+mod like_rsync_lines;
 mod patterns;
 mod privacy;
 mod random_trees;

@@ -215,7 +215,10 @@ fn addresses_and_options_of_other_programs_are_refused_and_names_with_colons_are
         ("rm -rf hdfs:///d", "remote address"),
         ("metadata backup me@host:file", "remote address"),
         ("sync -rtv . cairn:/d", "add -a"),
-        ("sync -avh . cairn:/d", "nothing was done"),
+        ("sync -h . cairn:/d", "add -a"),
+        ("sync -avh", "a path is missing"),
+        ("sync . . cairn:/d", "several sources"),
+        ("sync -a . cairn:/d cairn:/e", "different places"),
         ("chown -h 7 /d", "nothing was done"),
     ] {
         let output = run(line);

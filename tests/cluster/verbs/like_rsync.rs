@@ -13,7 +13,7 @@ use crate::support::{Cluster, text};
 /// Where rsync replaces an excluded directory by a file, or the reverse, `cairn sync` keeps it and says this.
 const KEPT: &str = "has the name; not replaced";
 
-fn pattern(random: &mut StdRng) -> String {
+pub fn pattern(random: &mut StdRng) -> String {
     let names =
         ["a", "b", "ab", "*.keep", "*.keep", "a*", "?", "[ab]", ".*", "[[:digit:]]*", "*.log", "a**p"];
     let before = ["", "", "", "/", "**/", "a/", "*/", "/*/", "/**/", "b/**/"];

@@ -92,12 +92,6 @@ fn a_line_for_rsync_makes_parents_and_leaves_pipes_out() {
     let back = cluster.scratch("n1/n2/back");
     sync(&cluster, &["-a", "--delete", "cairn:/n1/n2/piped/", text(&back)]);
     assert_eq!(fs::read_to_string(back.join("file")).unwrap(), "x");
-    assert!(cluster.fails(&["sync", "-a", text(&tree), "cairn:/n1"]).contains("piped/ cairn:/n1/piped`"));
-    std::os::unix::fs::symlink("file", back.join("link")).unwrap();
-    for (name, cause) in [("file", "FROM is excluded"), ("link", "FROM is a symbolic link")] {
-        let said = cluster.fails(&["sync", "-a", "--exclude=file", text(&back.join(name)), "cairn:/n1/"]);
-        assert!(said.contains(cause), "{said}");
-    }
     cluster.ok(&["verify", text(&tree.join("file")), "cairn:/n1/n2/piped/"]);
     assert!(cluster.fails(&["sync", "cairn:/n1", "cairn:/n1/new/deep/copy"]).contains("TO lies in FROM"));
     fs::remove_file(tree.join("file")).unwrap();
@@ -231,7 +225,7 @@ fn rsync_s_options_limit_a_run_and_a_dry_run_names_every_change() {
         (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
     };
     fs::write(tree.with_extension("list"), "d/c\ne\nmissing\n").unwrap();
-    assert_eq!(run("sync -aP --files-from ~.list ~ cairn:/some").0, 1);
+    assert_eq!(run("sync -aP --files-from ~.list ~ cairn:/some").0, 23);
     assert_eq!(run("find /some").1, "/some\n/some/d\n/some/d/c\n/some/e\n");
     assert_eq!(run("put --resume ~ /some").0, 2, "it would begin anew in /some/tree");
     assert_eq!(

@@ -5,6 +5,7 @@ use cairn_engine::fs::{Cred, FileKind};
 use cairn_engine::{Metadata, object_record};
 use cairn_proto::acl::Scope;
 
+use super::dialect::with_lists;
 use super::{Item, Mode, Options};
 
 /// Nanoseconds in a second.
@@ -74,9 +75,12 @@ impl Options {
     }
 
     /// Returns the rights of the copy of `item` that takes the place of something with the rights `old`. Extended attributes
-    /// that the source lacks go only if the command is to remove what it lacks.
+    /// that the source lacks go only if the command is to remove what it lacks, or with rsync's `-X`.
     pub(super) fn rights_over(&self, item: &Item, old: &Rights) -> Rights {
         let stays = |name: &[u8]| {
+            if self.dialect.is_rsync() {
+                return !self.dialect.copies_xattrs() || name.starts_with(OF_GATEWAYS);
+            }
             // Samba's list follows the source, as POSIX lists do.
             if self.mode == Mode::Sync && name == b"security.NTACL" {
                 return false;
@@ -89,7 +93,8 @@ impl Options {
         let copied = item.rights.extended.clone().into_iter().filter(|(name, value)| {
             name != ARRIVAL && !(name == S3_RECORD && own.is_some() && *value == own && stays(name))
         });
-        Rights { extended: kept.chain(copied).collect(), ..item.rights.clone() }
+        let rights = Rights { extended: kept.chain(copied).collect(), ..item.rights.clone() };
+        if self.dialect.copies_acls() { rights } else { with_lists(rights, old.lists.clone()) }
     }
 }
 

@@ -20,8 +20,9 @@ use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 
-use super::compare::S3_RECORD;
+use super::compare::{OF_GATEWAYS, S3_RECORD};
 use super::progress::Progress;
+use super::removal::Postponed;
 use super::revisit::Visited;
 use super::throttle::Throttle;
 use super::{Item, Job, Mode, Options, Side, local, nfs4_acl};
@@ -58,6 +59,10 @@ pub struct Copier {
     pub(super) visited: Mutex<Visited>,
     /// Something that the target had may have been replaced.
     pub(super) has_replaced: AtomicBool,
+    /// A source, or a directory in one, could not be read.
+    pub(super) has_unread: AtomicBool,
+    /// See [`Options::deletes_last`].
+    pub(super) postponed: Mutex<Vec<Postponed>>,
     /// See [`Options::defers_quota`].
     has_deferred: AtomicBool,
     /// One permit for each MiB that files in flight hold in memory.
@@ -93,6 +98,8 @@ impl Copier {
             kept: Mutex::default(),
             visited: Mutex::default(),
             has_replaced: AtomicBool::new(false),
+            has_unread: AtomicBool::new(false),
+            postponed: Mutex::default(),
             has_deferred: AtomicBool::new(false),
             room: Semaphore::new(ROOM_MIB),
             jobs,
@@ -114,9 +121,11 @@ impl Copier {
         }
         if self.progress.bar().is_some()
             && self.options.only.is_none()
-            && self.options.source_device.is_none()
+            && jobs.iter().all(|job| job.origin.device.is_none())
         {
-            let (copier, sources) = (self.clone(), Vec::from_iter(jobs.iter().map(|job| job.from.clone())));
+            let origins =
+                jobs.iter().flat_map(|job| job.others.iter().map(|it| &it.origin).chain([&job.origin]));
+            let (copier, sources) = (self.clone(), Vec::from_iter(origins.map(|it| it.from.clone())));
             cairn_host::spawn(async move {
                 let mut bytes = 0;
                 for source in sources {
@@ -125,16 +134,14 @@ impl Copier {
                 copier.progress.expect(bytes);
             });
         }
-        // `sync` has only one job.
-        let tree = jobs.first().map(|job| (job.from.clone(), job.to.clone()));
+        let tops = Vec::from_iter(jobs.iter().map(|job| job.path.clone()));
         let groups = if in_turn { jobs.into_iter().map(|job| vec![job]).collect() } else { vec![jobs] };
         self.attended(async {
             for group in groups {
                 self.all(group).await;
             }
-            if let Some((from, to)) = &tree {
-                self.revisit(from, to).await;
-            }
+            self.remove_postponed().boxed().await;
+            self.revisit(&tops).await;
             for link in links.iter().filter(|_| self.client.report.failures() == 0) {
                 self.client.report.ok(std::fs::remove_file(link).at(link));
             }
@@ -270,6 +277,15 @@ impl Copier {
 
     /// Takes from a source's item what does not travel between these sides.
     pub(super) async fn adapt(&self, from: &Side, to: &Side, item: &mut Item) {
+        if !self.options.dialect.copies_acls() {
+            item.rights.lists.0.clear();
+        }
+        if !self.options.dialect.copies_xattrs() {
+            // Between clusters, the metadata of an object belongs to it like its policy.
+            let is_remote = from.client().is_some() && to.client().is_some();
+            item.rights.extended.retain(|name, _| is_remote && name.starts_with(OF_GATEWAYS));
+        }
+
         if let Some(Some(record)) = item.rights.extended.get_mut(S3_RECORD) {
             *record = match (from, to) {
                 (Side::Local(_), _) => object_record::from_program(record),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_cli::path_error::{Change, PathError};
+use cairn_cli::path_error::PathError;
 use cairn_engine::ErrorCode;
 use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
 use cairn_proto::path::check_name;
@@ -12,7 +12,9 @@ use super::attempts::{Attempts, uninterrupted};
 use super::case_folding::NewNames;
 use super::compare::{Action, lets_more_in};
 use super::copier::Running;
-use super::listing::{PAGE, failure, joined};
+use super::layers::{Layer, Listings, Namesakes, Stack, broken_off};
+use super::listing::{PAGE, joined};
+use super::removal::Postponed;
 use super::{Copier, Item, Job, Listing, Mode, Options, Side, draft};
 
 /// The state of a directory that is being copied.
@@ -73,13 +75,15 @@ impl Copier {
     }
 
     /// Begins to list the source, and makes the target ready for its entries.
-    async fn enter(&self, job: &mut Job) -> Result<Listing, PathError> {
+    async fn enter(&self, job: &mut Job) -> Result<Listings, PathError> {
         let options = &self.options;
         self.note_visit(job).await;
         // If the source cannot be listed, the target stays as it is.
-        let mut wanted =
-            Listing::new(&job.from, &job.item, options.keeps).for_reading().only(self.chosen(job));
-        wanted.fill().await?;
+        let listing = Listing::new(&job.from, &job.item, options.keeps).for_reading().only(self.chosen(job));
+        let mut wanted = Listings::new(&job.origin, listing);
+        job.others.iter().for_each(|other| wanted.add(other, &job.path));
+        self.read_pages(&mut wanted).await?;
+
         job.look_up().await?;
         if job.old.as_ref().is_none_or(|old| !old.is_directory()) {
             self.make_room(job).await?;
@@ -94,6 +98,15 @@ impl Copier {
             self.protect(&job.to, &old.attr, job.item.policy, false).await?;
         }
         Ok(wanted)
+    }
+
+    /// Reads the next pages of the sources.
+    async fn read_pages(&self, wanted: &mut Listings) -> Result<(), PathError> {
+        wanted.fill().await.inspect_err(|error| {
+            if !error.is_gone() && !matches!(error, PathError::Changed(..)) {
+                self.note_unread();
+            }
+        })
     }
 
     /// Says so if the source is a bucket with settings. They are the gateways' own state, which no copy gets.
@@ -111,9 +124,9 @@ impl Copier {
 
     /// Returns the only names that are looked at in a directory; `None`: all.
     fn chosen(&self, directory: &Job) -> Option<Vec<Vec<u8>>> {
-        let Options { only, excluded, source_device, .. } = &self.options;
+        let Options { only, excluded, .. } = &self.options;
         let listed = only.as_ref().and_then(|only| only.names_in(&directory.path, excluded));
-        listed.or_else(|| directory.item.is_outside(*source_device).then(Vec::new))
+        listed.or_else(|| directory.item.is_outside(directory.origin.device).then(Vec::new))
     }
 
     /// Whether the rights of `item` must wait, because files that were created since a snapshot may rely on those of `old`.
@@ -154,7 +167,7 @@ impl Copier {
     async fn merge(
         self: &Arc<Self>,
         directory: &Job,
-        mut wanted: Listing,
+        mut wanted: Listings,
         visit: &mut Visit,
     ) -> Result<(), PathError> {
         let Job { from, to, old, .. } = directory;
@@ -167,14 +180,14 @@ impl Copier {
             }
             Some(old) => Listing::new(to, old, true).only(self.chosen(directory)),
         };
-        let mut jobs = Vec::new();
+        let (mut jobs, mut removals) = (Vec::new(), Vec::new());
         let mut new_names = NewNames::default();
         loop {
-            let vanished =
-                |error: PathError| if error.is_gone() { from.changed(Change::Vanished) } else { error };
-            wanted.fill().await.map_err(vanished)?;
-            let Some(entries) = wanted.next_with(&mut present).await? else { break };
+            self.read_pages(&mut wanted).await.map_err(|error| broken_off(from, error))?;
+            present.fill().await?;
+            let Some(entries) = wanted.next_with(&mut present) else { break };
             match self.plan(directory, entries, visit).await? {
+                Some(job) if job.action == Action::Remove && self.options.deletes_last => removals.push(job),
                 Some(job) if self.options.mode == Mode::Sync && !self.options.dry_run => {
                     jobs.extend(new_names.admit(job))
                 }
@@ -184,11 +197,20 @@ impl Copier {
                 self.start_page(directory, std::mem::take(&mut jobs), visit).await;
             }
         }
-        for name in std::mem::take(&mut wanted.missing) {
+        for name in wanted.into_missing() {
             self.client.report.failed(from.below(&name).fails(ErrorCode::NotFound));
         }
-        drop((wanted, present));
+        drop(present);
+
+        // Where the target ignores case, a later removal of the old spelling would take the new copy with it.
+        if new_names.has_waiting() {
+            jobs.append(&mut removals);
+        }
         self.start_page(directory, jobs, visit).await;
+        if !removals.is_empty() {
+            visit.has_new_entries = true;
+            self.postponed.lock().push(Postponed { to: to.clone(), item: directory.item.clone(), removals });
+        }
 
         // The names that the target may take for others.
         while new_names.has_waiting() {
@@ -218,15 +240,17 @@ impl Copier {
     async fn plan(
         &self,
         directory: &Job,
-        [mut item, mut old]: [Option<Item>; 2],
+        Namesakes { mut layers, mut old }: Namesakes,
         visit: &mut Visit,
     ) -> Result<Option<Job>, PathError> {
         let (Job { from, to, path, .. }, options, report) = (directory, &self.options, &self.client.report);
-        item.take_if(|item| item.is_draft());
+        layers.retain(|it| !it.item.is_draft());
         visit.drafts.extend(old.take_if(|old| old.is_draft()).map(|old| old.name));
-        let Some(name) = item.as_ref().or(old.as_ref()).map(|it| it.name.clone()) else { return Ok(None) };
+        let any = layers.first().map(|it| &it.item).or(old.as_ref());
+        let Some(name) = any.map(|it| it.name.clone()) else { return Ok(None) };
         // Any user may have stored a name that would lead out of the target.
-        if report.ok(check_name(&name).map_err(|it| from.fails(it))).is_none() || from.reserves(&name).await?
+        if report.ok(check_name(&name).map_err(|it| from.fails(it))).is_none()
+            || directory.reserves(&name).await?
         {
             return Ok(None);
         }
@@ -241,20 +265,30 @@ impl Copier {
             return Ok(None);
         }
         let path = joined(path, &name);
-        if let Some(error) = failure([from, to], [&item, &old]) {
-            if !options.excluded.has(&path, true) {
-                report.failed(error);
-            }
+        if !self.are_examined(&layers, old.as_ref(), &path, to) {
             return Ok(None);
         }
+
         let leads_to_listed = options.only.as_ref().is_some_and(|only| only.leads_through(&path));
         let is_included = |item: &Item| {
-            options.like_rsync && leads_to_listed && item.is_directory()
+            options.dialect.is_rsync() && leads_to_listed && item.is_directory()
                 || !options.excluded.has(&path, item.is_directory())
         };
         let deletes = options.delete
             && !directory.old.as_ref().is_some_and(|old| old.is_outside(options.target_device));
-        let (action, item, old) = match (item.filter(is_included), old) {
+        layers.retain(|it| is_included(&it.item));
+        let stack = Stack::of(layers, &path);
+        if old.as_ref().is_some_and(Item::is_directory)
+            && stack.as_ref().is_some_and(|it| self.has_visited(&path, it))
+        {
+            return Ok(None);
+        }
+
+        let (item, origin, mut others) = match stack {
+            Some(Stack { top, others }) => (Some(top.item), top.origin, others),
+            None => (None, directory.origin.clone(), Vec::new()),
+        };
+        let (action, item, old) = match (item, old) {
             (Some(item), _) if !item.is_directory() && leads_to_listed => {
                 report.failed(
                     from.below(&name).says("not a directory; the listed paths below it are left out"),
@@ -269,13 +303,10 @@ impl Copier {
                 }
                 return Ok(None);
             }
-            (Some(_), Some(old)) if !is_included(&old) => {
+            (Some(_), Some(old)) if !is_included(&old) && !options.dialect.is_rsync() => {
                 let kind = if old.is_directory() { "directory" } else { "file" };
                 report
                     .failed(to.below(&name).says(&format!("an excluded {kind} has the name; not replaced")));
-                return Ok(None);
-            }
-            (Some(item), Some(old)) if old.is_directory() && self.has_visited(&path, &item) => {
                 return Ok(None);
             }
             (Some(item), old) if options.spares(&item, old.as_ref()) => (Action::Keep, item, old),
@@ -284,6 +315,7 @@ impl Copier {
                 (options.action(&item, old.as_ref(), None, self.client.cred()), item, old)
             }
             (None, Some(old)) if is_included(&old) && deletes && !self.progress.is_revisiting() => {
+                others.extend(directory.merged_directories().cloned());
                 (Action::Remove, old, None)
             }
             (None, old) => {
@@ -300,15 +332,25 @@ impl Copier {
         let looks_up = directory.old.is_some()
             && (options.mode == Mode::Copy || options.update && action != Action::Keep);
         let (parent, moves) = (Some(directory.item.id()), directory.moves);
-        Ok(Some(Job {
-            path,
-            old,
-            looks_up,
-            action,
-            parent,
-            moves,
-            ..Job::new(from.below(&name), item, to.below(&name))
-        }))
+        let job = Job::of(Stack { top: Layer { origin, item }, others }, path);
+        Ok(Some(Job { old, looks_up, action, parent, moves, ..job }))
+    }
+
+    /// Whether all that is at `path` in the sources and in the directory `to` could be examined. Reports it otherwise.
+    fn are_examined(&self, layers: &[Layer], old: Option<&Item>, path: &[u8], to: &Side) -> bool {
+        let of_source =
+            layers.iter().find_map(|it| it.item.failure.as_ref().map(|why| it.origin.source(path).says(why)));
+        let of_target = old.and_then(|old| old.failure.as_ref().map(|why| to.below(&old.name).says(why)));
+        let is_of_source = of_source.is_some();
+        let Some(error) = of_source.or(of_target) else { return true };
+
+        if !self.options.excluded.has(path, true) {
+            self.client.report.failed(error);
+            if is_of_source {
+                self.note_unread();
+            }
+        }
+        false
     }
 
     /// Removes the abandoned ones of the drafts that the target had. `is_complete`: all its files were copied.
@@ -322,5 +364,23 @@ impl Copier {
             };
             draft::sweep(&to.below(name), is_superseded).await;
         }
+    }
+}
+
+impl Job {
+    /// Returns the directories of further sources whose entries go into this one.
+    fn merged_directories(&self) -> impl Iterator<Item = &Layer> {
+        self.others.iter().filter(|it| !it.origin.is_entry_of(&self.path))
+    }
+
+    /// Whether `name` in this directory is reserved in one of the sources.
+    async fn reserves(&self, name: &[u8]) -> Result<bool, PathError> {
+        let merged = Vec::from_iter(self.merged_directories().map(|it| it.origin.source(&self.path)));
+        for side in &merged {
+            if side.reserves(name).await? {
+                return Ok(true);
+            }
+        }
+        self.from.reserves(name).await
     }
 }

@@ -20,6 +20,7 @@ use tokio::task::{block_in_place, spawn_blocking};
 
 use super::compare::{Action, S3_RECORD, is_version_of};
 use super::content::{self, Begun, Content};
+use super::dialect::with_lists;
 use super::draft::{self, ClusterDraft, Lasting, LocalDraft, PRIVATE};
 use super::source::Source;
 use super::{Copier, Item, Job, MAX_INLINE_FILE, Mode, Side, local};
@@ -183,8 +184,11 @@ impl Copier {
         let (to, file) = (&new.job.to, &draft.file);
         let now = if self.inherits() { local::item(to.path(), false, true)? } else { None };
         let draft_is = file.metadata()?;
-        if let Some(rights) = &new.rights_over(now, (draft_is.uid(), draft_is.gid())) {
-            self.attributes_left_out(to, local::give(file, rights, &Extended::new(), new.mtime_ns)?);
+        if let Some(mut rights) = new.rights_over(now, (draft_is.uid(), draft_is.gid())) {
+            if self.keeps_inherited_list(&rights) {
+                rights = with_lists(rights, local::access_list(file)?);
+            }
+            self.attributes_left_out(to, local::give(file, &rights, &Extended::new(), new.mtime_ns)?);
         } else if let Some(extra) = new.extra_permissions(&self.client) {
             file.set_permissions(Permissions::from_mode(draft_is.mode() & !extra))?;
         }
@@ -381,14 +385,24 @@ impl Copier {
         !self.options.keeps && self.options.overwrite
     }
 
+    /// Whether a copy with these rights keeps the access control list that it has got from its directory.
+    fn keeps_inherited_list(&self, rights: &Rights) -> bool {
+        !self.options.dialect.copies_acls() && rights.lists.0.is_empty()
+    }
+
     async fn give(&self, new: &NewFile<'_>, made: fs::Attr, present: &Extended) -> Result<fs::Attr, Error> {
         let now = if self.inherits() { Box::pin(new.job.to.item(false, true)).await } else { Ok(None) };
         let now = now.map_err(|error| match error {
             PathError::Remote(_, error) => error,
             other => ErrorCode::Io.because(other.to_string()),
         })?;
-        let Some(rights) = &new.rights_over(now, (made.uid, made.gid)) else { return Ok(made) };
-        let (made, left_out) = self.client.files.give(rights, (made, present), new.mtime_ns).await?;
+        let Some(mut rights) = new.rights_over(now, (made.uid, made.gid)) else { return Ok(made) };
+        if self.keeps_inherited_list(&rights) {
+            let inherited = Box::pin(self.client.files.rights_of(&made, false)).await?;
+            rights = with_lists(rights, inherited.lists);
+        }
+
+        let (made, left_out) = self.client.files.give(&rights, (made, present), new.mtime_ns).await?;
         self.attributes_left_out(&new.job.to, left_out);
         Ok(made)
     }

@@ -1,6 +1,8 @@
 //! What a copy does with one name, other than going into a directory.
 
+use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cairn_cli::path_error::{Change, PathError};
@@ -15,6 +17,7 @@ use futures::FutureExt;
 use super::attempts::Attempts;
 use super::compare::{Action, SECOND, is_newer, same_time};
 use super::file::Input;
+use super::layers::{Layer, Origin, Stack};
 use super::source::Source;
 use super::{Copier, Item, Listing, MAX_INLINE_FILE, Mode, Side, content, draft, local};
 use crate::tree::leads_to;
@@ -27,6 +30,10 @@ pub struct Job {
     pub(super) path: Vec<u8>,
     /// What the source has, or what is removed from the target.
     pub(super) item: Item,
+    /// The source that `from` is a part of.
+    pub(super) origin: Arc<Origin>,
+    /// What further sources add to a directory. For a removal, their directories that have lacked the name, too.
+    pub(super) others: Vec<Layer>,
     /// What the target has, unless the job still `looks_up` that.
     pub(super) old: Option<Item>,
     pub(super) looks_up: bool,
@@ -53,11 +60,35 @@ impl Job {
         } else {
             to.path().file_name().unwrap_or_default().as_bytes().into()
         };
+        let origin = Origin { from: from.clone(), to: to.clone(), path: path.clone(), rank: 0, device: None };
+        let top = Layer { origin: Arc::new(origin), item };
+        Job { from, to, ..Job::of(Stack { top, others: Vec::new() }, path) }
+    }
+
+    /// Returns the jobs for sources that go into one directory: each under its name, or with its entries.
+    pub fn merging(sources: Vec<Layer>) -> Vec<Job> {
+        let has_top = sources.iter().any(|it| it.origin.path.is_empty());
+        let mut by_path: BTreeMap<Vec<u8>, Vec<Layer>> = BTreeMap::new();
+        for source in sources {
+            let path = if has_top { Vec::new() } else { source.origin.path.clone() };
+            by_path.entry(path).or_default().push(source);
+        }
+
+        by_path
+            .into_iter()
+            .filter_map(|(path, layers)| Some(Job::of(Stack::of(layers, &path)?, path)))
+            .collect()
+    }
+
+    /// Returns the job for what the sources have at `path`.
+    pub(super) fn of(Stack { top: Layer { origin, item }, others }: Stack, path: Vec<u8>) -> Job {
         Job {
-            from,
-            to,
+            from: origin.source(&path),
+            to: origin.target(&path),
             path,
             item,
+            origin,
+            others,
             old: None,
             looks_up: true,
             action: Action::Copy,
@@ -72,7 +103,8 @@ impl Job {
 
     /// Makes it the job for a part of larger trees, at the relative `path` below them.
     pub fn with_path(self, path: &[u8]) -> Job {
-        Job { path: path.into(), ..self }
+        let origin = Arc::new(Origin { path: path.into(), ..Origin::clone(&self.origin) });
+        Job { path: path.into(), origin, ..self }
     }
 
     pub(super) fn is_named(&self) -> bool {
@@ -173,7 +205,7 @@ impl Copier {
         // A move has removed the file's other names by now.
         let is_linked =
             job.item.attr.nlink > 1 || job.moves && self.links.lock().contains_key(&job.item.id());
-        if self.options.keeps && is_linked {
+        if self.options.keeps && self.options.dialect.copies_hard_links() && is_linked {
             self.copy_linked(job).boxed().await
         } else {
             self.copy(job).await.map(drop)
@@ -257,6 +289,7 @@ impl Copier {
         let mut action = options.action(item, old.as_ref(), is_same, self.client.cred());
         // Of the names of one file in the target, those stay that are one file in the source, too.
         if let Some(old) = old.as_ref().filter(|old| old.attr.nlink > 1 && options.mode == Mode::Sync)
+            && options.dialect.copies_hard_links()
             && action == Action::Keep
             && *self.kept.lock().entry(old.id()).or_insert(item.id()) != item.id()
         {
@@ -317,7 +350,7 @@ impl Copier {
                 }
                 // A cluster proves that a file was only appended to. Hadoop's shell has no exit code for a warning.
                 match source.has_grown() && job.from.client().is_none() {
-                    true if exit::is_like_hadoop() || self.options.like_rsync => {
+                    true if exit::is_like_hadoop() || self.options.dialect.is_rsync() => {
                         self.client.report.note(job.from.changed(Change::Grown))
                     }
                     true => self.client.report.failed_at(job.from.changed(Change::Grown)),

@@ -14,11 +14,13 @@ mod case_folding;
 mod compare;
 pub mod content;
 mod copier;
+mod dialect;
 mod directory;
 mod draft;
 mod file;
 mod file_list;
 mod job;
+mod layers;
 mod listing;
 pub mod local;
 mod nfs4_acl;
@@ -38,9 +40,11 @@ pub mod verify;
 use cairn_engine::Policy;
 
 pub use self::copier::Copier;
+pub use self::dialect::{Dialect, Extras};
 pub use self::file_list::FileList;
 pub use self::job::Job;
-pub use self::listing::Listing;
+pub use self::layers::{Layer, Origin};
+pub use self::listing::{Listing, joined};
 pub use self::side::{Item, Side};
 use crate::pattern::Excluded;
 
@@ -74,6 +78,8 @@ pub struct Options {
     pub overwrite: bool,
     /// Remove what the source lacks.
     pub delete: bool,
+    /// Do that only after all files are copied.
+    pub deletes_last: bool,
     /// Maximum number of names that are removed.
     pub max_delete: Option<u64>,
     /// Leave files alone that are newer than their sources.
@@ -86,10 +92,8 @@ pub struct Options {
     pub bytes_per_second: u64,
     /// The only paths that are copied.
     pub only: Option<FileList>,
-    /// As for rsync, a file that has grown is no failure, and a path of `only` is copied even below an excluded directory.
-    pub like_rsync: bool,
-    /// The only local file system whose directories are copied with their entries.
-    pub source_device: Option<u64>,
+    /// See there.
+    pub dialect: Dialect,
     /// The only local file system on which `delete` removes anything.
     pub target_device: Option<u64>,
     /// Leave what exceeds a quota to another run, without an error ([`Copier::has_deferred`]).

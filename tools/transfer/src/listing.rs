@@ -78,6 +78,11 @@ impl Listing {
         Listing { purpose: Purpose::Content, ..self }
     }
 
+    /// Returns the listing of a directory that has only `item`.
+    pub(super) fn of_one(side: &Side, item: Item) -> Listing {
+        Listing { page: [item].into(), ..Listing::empty(side) }
+    }
+
     /// Looks up these sorted names, if they are given, and no others.
     pub(super) fn only(self, names: Option<Vec<Vec<u8>>>) -> Listing {
         match names {
@@ -102,6 +107,21 @@ impl Listing {
         };
         let take = |listing: &mut Listing, has: bool| if has { listing.page.pop_front() } else { None };
         Ok(Some([take(self, is_here), take(other, is_there)]))
+    }
+
+    /// Returns the name of the next entry in the page.
+    pub(super) fn next_name(&self) -> Option<&[u8]> {
+        self.page.front().map(|item| &item.name[..])
+    }
+
+    /// Returns the next entry in the page, if it has this name.
+    pub(super) fn take(&mut self, name: &[u8]) -> Option<Item> {
+        if self.next_name() == Some(name) { self.page.pop_front() } else { None }
+    }
+
+    /// Whether the page is used up, and more entries may follow.
+    pub(super) fn needs_page(&self) -> bool {
+        self.page.is_empty() && !matches!(self.rest, Rest::Nothing)
     }
 
     /// Reads the next page, if the last one is used up.

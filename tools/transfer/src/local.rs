@@ -13,7 +13,7 @@ use cairn_engine::User;
 use cairn_engine::filesystem::drafts::LIST_DRAFTS;
 use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
 use cairn_engine::fs::{self, FileKind};
-use cairn_proto::acl::is_list;
+use cairn_proto::acl::{ACCESS, Acl, Entries, Scope, is_list};
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 use rustix::fs::{CWD, Dir, Mode, OFlags, XattrFlags, getxattr, lgetxattr, listxattr, llistxattr};
@@ -163,6 +163,20 @@ pub(super) fn described(path: &Path, metadata: &Metadata, with_extended: bool) -
         }
     }
     Ok(item)
+}
+
+/// Returns the access control list of an open file.
+pub(super) fn access_list(file: &File) -> io::Result<Entries> {
+    let value = match read_xattr(|buffer| rustix::fs::fgetxattr(file, ACCESS, buffer)) {
+        Err(Errno::NODATA) => Bytes::new(),
+        value => value?,
+    };
+
+    let mut lists = Entries::default();
+    if let Some(list) = Acl::decode(&value)? {
+        lists.add(Scope::Access, &list);
+    }
+    Ok(lists)
 }
 
 fn read_xattr(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Bytes, Errno> {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cairn_cli::exit;
@@ -11,20 +12,68 @@ use cairn_engine::filesystem::temporary_name;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use super::attempts::uninterrupted;
 use super::compare::Action;
 use super::listing::joined;
 use super::local::{self, Replacement, Writers};
-use super::{Copier, Item, Job, Listing, Mode, Side};
+use super::{Copier, Item, Job, Layer, Listing, Mode, Side};
+
+/// The removals from one directory that wait until all files are copied.
+pub(super) struct Postponed {
+    pub(super) to: Side,
+    /// The source of the directory.
+    pub(super) item: Item,
+    pub(super) removals: Vec<Job>,
+}
 
 impl Copier {
     /// Looks up a name that the source's listing has lacked: a listing may miss one that is being replaced.
     pub(super) async fn reappeared(&self, job: &Job) -> Result<Option<Item>, PathError> {
+        let is_included = |item: &Item| !self.options.excluded.has(&job.path, item.is_directory());
+        for Layer { origin, item: directory } in &job.others {
+            let side = origin.source(&job.path);
+            let is_back = side.item(false, false).await?.is_some_and(|it| is_included(&it));
+            if is_back || side.parent().item(true, false).await?.map(|it| it.id()) != Some(directory.id()) {
+                return Err(side.changed(Change::Modified));
+            }
+        }
+
         let found = job.from.item(false, true).await?;
         // Below a directory that was renamed or unmounted, every name is missing.
         if job.from.parent().item(true, false).await?.map(|it| it.id()) != job.parent {
             return Err(job.from.changed(Change::Vanished));
         }
-        Ok(found.filter(|item| !self.options.excluded.has(&job.path, item.is_directory())))
+        Ok(found.filter(is_included))
+    }
+
+    /// Records that a part of the sources could not be read.
+    pub fn note_unread(&self) {
+        self.has_unread.store(true, Relaxed);
+    }
+
+    /// Whether removals have ended, as they do for rsync: what seems to be gone may be in the part that could not be read.
+    fn has_stopped_removing(&self) -> bool {
+        let has_stopped = self.options.dialect.is_rsync() && self.has_unread.load(Relaxed);
+        let what = "nothing more is removed: a part of FROM could not be read; correct that, and run the command again";
+        if has_stopped && self.said.lock().insert(what.into()) {
+            self.client.report.failed(what);
+        }
+        has_stopped
+    }
+
+    /// Does the removals that have waited, and gives their directories their rights and times again.
+    pub(super) async fn remove_postponed(self: &Arc<Self>) {
+        let postponed = std::mem::take(&mut *self.postponed.lock());
+        for Postponed { to, item, removals } in postponed {
+            let found = self.reported(uninterrupted(&[&to], || to.item(false, true)).await).await;
+            let Some(directory) = found.flatten().filter(Item::is_directory) else { continue };
+
+            self.open(&to, &directory).await;
+            self.all(removals).await;
+            if !self.options.dry_run {
+                self.reported(uninterrupted(&[&to], || self.set_attrs(&to, &item, None).boxed()).await).await;
+            }
+        }
     }
 
     /// Removes `old`, at `path` below the target, but nothing that is excluded. Returns whether it is gone.
@@ -36,7 +85,7 @@ impl Copier {
     ) -> BoxFuture<'a, Result<bool, PathError>> {
         async move {
             let options = &self.options;
-            if old.is_outside(options.target_device) {
+            if old.is_outside(options.target_device) || self.has_stopped_removing() {
                 return Ok(false);
             }
             let is_whole =
