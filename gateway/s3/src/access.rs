@@ -105,6 +105,7 @@ impl Call {
     /// Rejects a user who may not create a key, before any of its content is stored. The step that gives the content its key
     /// checks again.
     pub async fn check_writable(&self, to: &ObjectPath) -> error::Result<()> {
+        self.check_confined(to).await?;
         shared_prefix::check(self, to).await?;
         // The nearest directory that exists decides: the user creates the others.
         for directory in to.parents().chain([to.bucket()]) {

@@ -13,7 +13,8 @@ use crate::directories::prune;
 use crate::error::needs_key;
 use crate::gateway::Gateway;
 use crate::{
-    bucket_settings, buckets, canned, copy, cors, delete, expiry, listing, multipart, put, read, tags,
+    bucket_policy, bucket_settings, buckets, canned, copy, cors, delete, expiry, fixed_settings, listing,
+    multipart, put, read, tags,
 };
 
 /// The operations of a gateway. `understood` has refused the others, and what these do not understand.
@@ -59,7 +60,15 @@ operations! {
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = buckets::delete;
     head_bucket(HeadBucketInput) -> HeadBucketOutput = buckets::head;
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = buckets::location;
-    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = bucket_settings::turned_off;
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = fixed_settings::get_versioning;
+    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput = fixed_settings::put_versioning;
+    get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = fixed_settings::get_payment;
+    put_bucket_request_payment(PutBucketRequestPaymentInput) -> PutBucketRequestPaymentOutput = fixed_settings::put_payment;
+    get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput)
+        -> GetBucketAccelerateConfigurationOutput = bucket_settings::turned_off;
+    put_bucket_accelerate_configuration(PutBucketAccelerateConfigurationInput)
+        -> PutBucketAccelerateConfigurationOutput = fixed_settings::put_acceleration;
+    put_bucket_logging(PutBucketLoggingInput) -> PutBucketLoggingOutput = fixed_settings::put_logging;
     get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = bucket_settings::turned_off;
     get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
         -> GetBucketNotificationConfigurationOutput = bucket_settings::turned_off;
@@ -75,8 +84,10 @@ operations! {
     get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = tags::get_of_bucket;
     put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = tags::put_on_bucket;
     delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = bucket_settings::delete::<Tagging, _, _>;
-    delete_bucket_policy(DeleteBucketPolicyInput)
-        -> DeleteBucketPolicyOutput = bucket_settings::delete_absent;
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = bucket_policy::get;
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = bucket_policy::status;
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput = bucket_policy::put;
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = bucket_policy::delete;
     delete_bucket_encryption(DeleteBucketEncryptionInput)
         -> DeleteBucketEncryptionOutput = bucket_settings::delete_absent;
     get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = crate::encryption::get_of_bucket;

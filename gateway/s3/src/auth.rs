@@ -9,18 +9,18 @@ use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 
-use crate::access_key;
+use crate::access_key::{self, Protected};
 use crate::api::Api;
 use crate::call::Call;
-use crate::caller::Caller;
+use crate::caller::{Caller, Scope};
 use crate::config::GivenKey;
-use crate::error::{Result, needs_key, not_configured, s3_error};
-use crate::gateway::Gateway;
+use crate::error::{Result, bail, needs_key, not_configured, s3_error};
+use crate::gateway::{Gateway, now_ns};
 use crate::headers::Sent;
 use crate::key_cache::Key;
 use crate::metrics::RequestOperation;
 use crate::understood::check_version;
-use crate::{query, understood};
+use crate::{bucket_policy, query, understood};
 
 /// Operations that a client without a key may call on a bucket that is open to everybody.
 const ANONYMOUS_OPERATIONS: [&str; 7] = [
@@ -33,12 +33,29 @@ const ANONYMOUS_OPERATIONS: [&str; 7] = [
     "ListObjectsV2",
 ];
 
+/// What a client without a key asks for.
+struct Unsigned<'a> {
+    operation: &'a str,
+    bucket: &'a str,
+    key: &'a str,
+    /// The prefix of a listing.
+    prefix: &'a str,
+}
+
+fn has_expired(key: &Key) -> bool {
+    key.0.limits().is_some_and(|limits| limits.has_expired(now_ns()))
+}
+
 impl Gateway {
     /// Returns the user and the secret of a key.
     pub async fn key(&self, id: &str) -> Result<Key> {
-        self.cached_key(id).await?.ok_or_else(|| {
+        let key = self.cached_key(id).await?.ok_or_else(|| {
             s3_error!(InvalidAccessKeyId, "The cluster has no such access key; `cairn s3 key ls` lists them.")
-        })
+        })?;
+        if has_expired(&key) {
+            bail!(InvalidAccessKeyId, "This access key has expired; `cairn s3 key create` makes a new one.");
+        }
+        Ok(key)
     }
 
     async fn cached_key(&self, id: &str) -> cairn_proto::Result<Option<Key>> {
@@ -70,27 +87,41 @@ impl Gateway {
             let uid = uid.filter(|uid| !table.is_revoked(user, *uid));
             return Ok(uid.map(|uid| (Caller::in_table(&table, uid, uid), secret.into())));
         }
-        let Some((key, secret)) = access_key::find(&self.root, id).await? else { return Ok(None) };
+        let Some((key, Protected { secret, limits })) = access_key::find(&self.root, id).await? else {
+            return Ok(None);
+        };
         let table = table().await?;
-        Ok((!table.is_revoked_id(key.uid))
-            .then(|| (Caller::in_table(&table, key.uid, key.gid), secret.into())))
+        let scope = if limits.is_empty() { Scope::Unlimited } else { Scope::Limited(limits) };
+        let caller = Caller { scope, ..Caller::in_table(&table, key.uid, key.gid) };
+        Ok((!table.is_revoked_id(key.uid)).then(|| (caller, secret.into())))
     }
 
     /// Whether a transfer with this key may go on. It may while the cluster does not answer.
     async fn admits(self: Arc<Self>, id: String) -> bool {
-        !matches!(self.cached_key(&id).await, Ok(None))
+        self.cached_key(&id).await.ok().is_none_or(|key| key.is_some_and(|key| !has_expired(&key)))
     }
 
     /// Returns the user of a request without a key.
-    async fn anonymous(self: &Arc<Self>, operation: &str, bucket: &str) -> Result<Caller> {
+    async fn anonymous(self: &Arc<Self>, request: &Unsigned<'_>) -> Result<Caller> {
+        let &Unsigned { operation, bucket, key, prefix } = request;
         let is_open = self.config.anonymous_buckets.iter().any(|open| open == bucket);
         if self.config.public_acls && !bucket.is_empty() && operation != "CreateBucket" {
             Call::new(self, Caller::root(), bucket).bucket(0).await?;
         }
-        match (is_open || self.config.public_acls) && ANONYMOUS_OPERATIONS.contains(&operation) {
-            true => Ok(Caller { public_only: !is_open, ..Caller::nobody() }),
-            false => Err(needs_key()),
+        if !((is_open || self.config.public_acls) && ANONYMOUS_OPERATIONS.contains(&operation)) {
+            return Err(needs_key());
         }
+        if is_open {
+            return Ok(Caller::nobody());
+        }
+
+        let scope = match bucket_policy::find(self, bucket).await?.map(|policy| policy.publication) {
+            Some(publication) if publication.allows(operation, key, prefix) => {
+                Scope::Published(publication.into())
+            }
+            _ => Scope::PublicAcl,
+        };
+        Ok(Caller { scope, ..Caller::nobody() })
     }
 }
 
@@ -117,8 +148,12 @@ impl S3Access for Api {
         }
         let caller = match extensions.remove::<Caller>() {
             Some(caller) => caller,
-            None => gateway.anonymous(operation, bucket).await?,
+            None => {
+                let prefix = query::find(&parameters, "prefix").unwrap_or_default();
+                gateway.anonymous(&Unsigned { operation, bucket, key: &key, prefix }).await?
+            }
         };
+        caller.limits().map_or(Ok(()), |limits| limits.check(operation, bucket))?;
         if let Some((permit, id)) = extensions.get::<Permit>().zip(caller.key.clone()) {
             let gateway = Arc::clone(gateway);
             permit.holds_while(move || Arc::clone(&gateway).admits(id.clone()));

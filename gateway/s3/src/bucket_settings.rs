@@ -6,7 +6,7 @@
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, NodeRef};
 use cairn_proto::path::by_inode;
-use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, Tagging};
+use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, Tagging, VersioningConfiguration};
 use s3s::xml;
 
 use crate::call::Call;
@@ -33,6 +33,10 @@ impl Setting for Tagging {
     const NAMES: (&str, &str) = ("trusted.cairn.s3.tags", "NoSuchTagSet");
 }
 
+impl Setting for VersioningConfiguration {
+    const NAMES: (&str, &str) = ("trusted.cairn.s3.versioning", "NoSuchConfiguration");
+}
+
 /// Reads a document that the gateway has stored, or that `strict_xml` has returned.
 pub fn parse<S: Setting>(document: &[u8]) -> Option<S> {
     S::deserialize(&mut xml::Deserializer::new(document)).ok()
@@ -49,7 +53,7 @@ pub async fn find<S: Setting>(gateway: &Gateway, bucket: &str) -> cairn_proto::R
 }
 
 /// Returns the directory of a call's bucket, if the call is of its owner.
-async fn owned(call: &Call) -> Result<NodeRef> {
+pub async fn owned(call: &Call) -> Result<NodeRef> {
     let attr = call.bucket(0).await?.attr;
     if !call.acts_for(attr.uid) {
         bail!(AccessDenied, "Only the owner of a bucket may use its configuration.");
@@ -79,7 +83,12 @@ pub async fn put<S: Setting, O: Default>(call: &Call, setting: &S) -> Result<O> 
 
 /// Removes a setting for the bucket's owner.
 pub async fn delete<S: Setting, I, O: Default>(call: &Call, _: I) -> Result<O> {
-    match call.gateway.root.remove_xattr(owned(call).await?, S::NAMES.0).await {
+    remove(call, S::NAMES.0).await
+}
+
+/// Removes the attribute with a setting for the bucket's owner.
+pub async fn remove<O: Default>(call: &Call, attribute: &'static str) -> Result<O> {
+    match call.gateway.root.remove_xattr(owned(call).await?, attribute).await {
         Err(error) if error.code != ErrorCode::NoAttribute => Err(error.into()),
         _ => Ok(O::default()),
     }

@@ -126,7 +126,10 @@ pub async fn list(call: &Call, input: ListBucketsInput) -> Result<ListBucketsOut
     let is_here = input.bucket_region.is_none_or(|region| region == gateway.config.region);
     let (mut buckets, mut continuation_token) = (Vec::new(), None);
     while is_here && let Some(Entry { name, attr, value }) = entries.try_next().await? {
-        let is_shown = !gateway.config.private_buckets || call.acts_for(attr.uid);
+        let is_shown = match call.caller.limits().and_then(|limits| limits.bucket.as_ref()) {
+            Some(own) => *own == name,
+            None => !gateway.config.private_buckets || call.acts_for(attr.uid),
+        };
         let is_bucket = attr.kind() == FileKind::Directory && is_bucket_name(&name);
         if !(is_shown && is_bucket && name.starts_with(prefix)) {
             continue;

@@ -1,8 +1,26 @@
 //! The user of a request.
 
+use std::sync::Arc;
+
 use cairn_gateway::user_table::{NOBODY, Table};
 use cairn_proto::fs::Cred;
 use s3s::dto::Owner;
+
+use crate::key_limits::KeyLimits;
+use crate::publication::Publication;
+
+/// What restricts a caller, besides the permissions of its user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Scope {
+    /// Nothing.
+    Unlimited,
+    /// The limits of its access key.
+    Limited(KeyLimits),
+    /// It has no key, and may use only what has the ACL `public-read`.
+    PublicAcl,
+    /// It has no key, and the policy of the bucket allows its request.
+    Published(Arc<Publication>),
+}
 
 /// The user of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,8 +29,8 @@ pub struct Caller {
     pub cred: Cred,
     /// Its name; the number, if it has none.
     pub name: String,
-    /// Whether it may use only what was made public: it has no key, and the bucket is not open to everybody.
-    pub public_only: bool,
+    /// What else restricts it.
+    pub scope: Scope,
     /// The id of the access key with which it has signed.
     pub key: Option<String>,
 }
@@ -23,7 +41,7 @@ impl Caller {
         Caller {
             cred: Cred { uid, gid, groups: Vec::new() },
             name: uid.to_string(),
-            public_only: false,
+            scope: Scope::Unlimited,
             key: None,
         }
     }
@@ -44,7 +62,24 @@ impl Caller {
             return Caller::numbered(uid, gid);
         };
         let cred = Cred { uid, gid: user.gid, groups: user.groups.clone() };
-        Caller { cred, name: name.clone(), public_only: false, key: None }
+        Caller { cred, name: name.clone(), scope: Scope::Unlimited, key: None }
+    }
+
+    /// Returns the limits of its access key, if there are any.
+    pub fn limits(&self) -> Option<&KeyLimits> {
+        match &self.scope {
+            Scope::Limited(limits) => Some(limits),
+            _ => None,
+        }
+    }
+
+    /// Whether symbolic links are followed for it. They may lead out of a bucket.
+    pub fn follows_links(&self) -> bool {
+        match &self.scope {
+            Scope::Unlimited | Scope::PublicAcl => true,
+            Scope::Limited(limits) => limits.bucket.is_none(),
+            Scope::Published(_) => false,
+        }
     }
 }
 

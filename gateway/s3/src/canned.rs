@@ -41,6 +41,10 @@ impl Canned {
             ),
             Some(other) => bail!(InvalidArgument, "S3 has no ACL {other:?}."),
         };
+        if call.caller.limits().is_some() {
+            bail!(AccessDenied, "An access key with limits may not grant access; use one without limits.");
+        }
+
         // The directory of the key, and with it those above; or as many of them as exist.
         let directory = to.map_or(&*call.gateway.buckets.0, ObjectPath::directory);
         if unless_missing(everybody_may(call, directory, Access::EXECUTE).await)? == Some(false) {
@@ -81,7 +85,8 @@ async fn check_bucket_owner(call: &Call, to: Option<&ObjectPath>) -> Result<()> 
     Ok(())
 }
 
-async fn everybody_may(call: &Call, path: &str, wanted: Access) -> cairn_proto::Result<bool> {
+/// Whether a user without any rights of its own has this access to a path.
+pub async fn everybody_may(call: &Call, path: &str, wanted: Access) -> cairn_proto::Result<bool> {
     let nobody = FileSystem::new(&call.gateway.cluster, &User::from(&Caller::nobody().cred));
     may(&nobody, node(path), wanted).await
 }

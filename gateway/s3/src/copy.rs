@@ -33,6 +33,7 @@ pub async fn source_of(call: &Call) -> Result<(Object, ObjectPath)> {
     if !is_bucket_name(bucket) {
         return Err(no_such_bucket());
     }
+    call.caller.limits().map_or(Ok(()), |limits| limits.check("GetObject", bucket))?;
     call.gateway.check_owner(bucket, call.header("x-amz-source-expected-bucket-owner")).await?;
     let reading = Call { key: key.into(), ..Call::new(&call.gateway, call.caller.clone(), bucket) };
     let source = reading.object().await?;

@@ -57,6 +57,7 @@ async fn remove(call: &Call, named: &ObjectIdentifier) -> Result<Option<ObjectPa
     check_version(named.version_id.as_deref())?;
     // A key that is no path leads to nothing.
     let Ok(path) = call.gateway.buckets.object(&call.bucket, &named.key) else { return Ok(None) };
+    call.check_confined(&path).await?;
     shared_prefix::check(call, &path).await?;
     for _ in 0..MAX_ATTEMPTS {
         let mut expected = Vec::new();

@@ -1,8 +1,9 @@
 //! Directories that come and go with the objects in them.
 //!
 //! S3 has no directories. So the gateway creates those that a key needs, marks them, and removes them with the last object.
-//! A directory without the mark was made by somebody who wants it, and stays. So does one on which somebody has set
-//! something: the next object would bring it back without its mode, its quota or its policy.
+//! A directory without the mark was made by somebody who wants it: it is listed as a key, and stays until that key is
+//! deleted. One on which somebody has set something stays, too: the next object would bring it back without its mode, its
+//! quota or its policy.
 
 use std::sync::atomic::Ordering;
 
@@ -112,11 +113,16 @@ pub async fn create(
     record: ObjectRecord,
     canned: Option<Canned>,
 ) -> Result<()> {
+    call.check_confined(directory).await?;
     shared_prefix::check_own(call, directory).await?;
     let record = ObjectRecord { public: canned == Some(Canned::Public), ..record };
     for _ in 0..MAX_ATTEMPTS {
         let found = call.find_at(directory).await?;
-        Condition::of(&call.headers).check(found.as_ref())?;
+        let current = match &found {
+            Some(object) if call.is_deleted(object).await? => None,
+            found => found.as_ref(),
+        };
+        Condition::of(&call.headers).check(current)?;
         if let Some(Object { attr, .. }) = found {
             let first = match canned {
                 Some(canned) => canned.on_directory(call, directory, &attr).await?,

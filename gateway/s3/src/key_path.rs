@@ -81,6 +81,11 @@ impl ObjectPath {
         &self.path[..self.bucket_length]
     }
 
+    /// Returns its path below its bucket.
+    pub fn in_bucket(&self) -> &str {
+        self.path[self.bucket_length..].trim_start_matches('/')
+    }
+
     /// Returns the path of the directory that it lies in.
     pub fn directory(&self) -> &str {
         self.path.rfind('/').map_or("", |end| &self.path[..end])

@@ -7,7 +7,8 @@ use cairn_proto::fs::{Attr, ExpectedInode, FileKind};
 use cairn_proto::path::by_inode;
 
 use crate::call::Call;
-use crate::caller::Caller;
+use crate::caller::{Caller, Scope};
+use crate::confinement::link_refused;
 use crate::error::{
     MAX_ATTEMPTS, Result, bail, contended, needs_key, no_such_bucket, no_such_key, unless_missing,
 };
@@ -15,7 +16,7 @@ use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, is_bucket_name, node};
 use crate::object_record::{ATTRIBUTE, ObjectRecord};
 use crate::shared_prefix;
-use crate::wire::{unchanged, with_xattr};
+use crate::wire::{self, unchanged, with_xattr};
 
 /// Permission to read, as the namenodes check it.
 pub const READ: u32 = 4;
@@ -52,15 +53,20 @@ impl Gateway {
 impl Call {
     /// Returns the object at a place that the caller may read. `None`: there is none.
     pub async fn find_at(&self, path: &ObjectPath) -> Result<Option<Object>> {
-        let found = unless_missing(with_xattr(&self.files, path.node(), true, READ, ATTRIBUTE).await)?;
+        let Some(at) = unless_missing(self.place_in(path.bucket(), path.in_bucket()).await)? else {
+            return Ok(None);
+        };
+        let follow = self.caller.follows_links();
+        let found = unless_missing(with_xattr(&self.files, at, follow, READ, ATTRIBUTE).await)?;
         let Some((mut attr, value)) = found else { return Ok(None) };
         match attr.kind() {
             FileKind::File if !path.is_directory => {}
             FileKind::Directory if path.is_directory => attr.size = 0,
+            FileKind::Symlink => return Err(link_refused().into()),
             _ => return Ok(None),
         }
         let mut record = ObjectRecord::of(&attr, value.as_deref());
-        if self.caller.public_only && !record.public {
+        if self.caller.scope == Scope::PublicAcl && !record.public {
             return Err(needs_key());
         }
         // What was uploaded without a type is not made a page that browsers run.
@@ -75,15 +81,33 @@ impl Call {
     pub async fn object(&self) -> Result<Object> {
         if let Ok(path) = self.path()
             && let Some(object) = self.find_at(&path).await?
+            && !self.is_deleted(&object).await?
         {
             return Ok(object);
         }
         // The whole bucket may be missing. Of clients without a key, only those that may list it learn which keys it lacks.
-        match self.caller.public_only {
-            true => self.bucket(READ).await?,
-            false => Call::new(&self.gateway, Caller::root(), &self.bucket).bucket(0).await?,
+        match &self.caller.scope {
+            Scope::Published(publication) if !publication.shows(&self.key) => return Err(needs_key()),
+            Scope::PublicAcl | Scope::Published(_) => self.bucket(READ).await?,
+            Scope::Unlimited | Scope::Limited(_) => {
+                Call::new(&self.gateway, Caller::root(), &self.bucket).bucket(0).await?
+            }
         };
         Err(no_such_key())
+    }
+
+    /// Whether this is a directory whose key was deleted, and that stays for the objects in it.
+    pub async fn is_deleted(&self, object: &Object) -> Result<bool> {
+        if object.attr.kind() != FileKind::Directory {
+            return Ok(false);
+        }
+
+        let (root, at) = (&self.gateway.root, by_inode(object.attr.inode));
+        let (_, record) = with_xattr(root, at.clone(), false, 0, ATTRIBUTE).await?;
+        if record.is_none_or(|record| ObjectRecord::is_directory_key(&record)) {
+            return Ok(false);
+        }
+        Ok(!wire::page(root, at, b"", 1, ATTRIBUTE).await?.is_empty)
     }
 
     /// Returns the bucket, if the caller may use it as `mask` says.
@@ -91,12 +115,15 @@ impl Call {
         if !is_bucket_name(&self.bucket) {
             return Err(no_such_bucket());
         }
-        let found =
-            unless_missing(with_xattr(&self.files, node(&self.bucket_path()), true, mask, ATTRIBUTE).await)?;
+        let (at, follow) = (node(&self.bucket_path()), self.caller.follows_links());
+        let found = unless_missing(with_xattr(&self.files, at, follow, mask, ATTRIBUTE).await)?;
         let (attr, value) =
             found.filter(|(attr, _)| attr.kind() == FileKind::Directory).ok_or_else(no_such_bucket)?;
         let record = ObjectRecord::of(&Attr { size: 0, ..attr }, value.as_deref());
-        if self.caller.public_only && !record.public { Err(needs_key()) } else { Ok(Object { attr, record }) }
+        if self.caller.scope == Scope::PublicAcl && !record.public {
+            return Err(needs_key());
+        }
+        Ok(Object { attr, record })
     }
 
     /// Changes the record of the object or, without a key, of the bucket. `change` returns further changes of the same step.

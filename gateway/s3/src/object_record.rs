@@ -200,9 +200,10 @@ fn derived_etag(attr: &Attr) -> String {
     format!("{}-1", &hash[..32])
 }
 
-/// Returns a time of the cluster as S3 has it.
+/// Returns a time of the cluster as S3 has it: in whole seconds, since headers have no fractions and clients compare
+/// them with listings.
 pub fn timestamp(time_ns: i64) -> Timestamp {
-    Timestamp::from(UNIX_EPOCH + Duration::from_nanos(u64::try_from(time_ns).unwrap_or(0)))
+    Timestamp::from(UNIX_EPOCH + Duration::from_secs(u64::try_from(time_ns).unwrap_or(0) / 1_000_000_000))
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// Puts content under its key, where it replaces what is there if the call's conditions hold. Returns the record as it was
 /// stored.
 pub async fn place(call: &Call, new: NewObject, to: &ObjectPath) -> Result<ObjectRecord> {
+    call.check_confined(to).await?;
     shared_prefix::check(call, to).await?;
     let NewObject { ref content, mut record, wanted, also, policy } = new;
     let condition = Condition::of(&call.headers);

@@ -57,6 +57,10 @@ fn children(element: &str) -> Option<&'static str> {
         "Part" => {
             "PartNumber ETag ChecksumCRC32 ChecksumCRC32C ChecksumCRC64NVME ChecksumSHA1 ChecksumSHA256"
         }
+        "VersioningConfiguration" => "Status MfaDelete",
+        "RequestPaymentConfiguration" => "Payer",
+        "AccelerateConfiguration" => "Status",
+        "BucketLoggingStatus" => "LoggingEnabled",
         "CreateBucketConfiguration" => "LocationConstraint Location Bucket Tags",
         _ => return None,
     })

@@ -53,7 +53,13 @@ fn words(operation: &str) -> Option<&'static [Words]> {
         "HeadBucket" | "DeleteBucket" | "PostObject" => &[],
         "GetBucketLocation" => &["?location"],
         "GetBucketVersioning" => &["?versioning"],
+        "PutBucketVersioning" => &["?versioning", CHECKSUM, TRAILER],
+        "GetBucketRequestPayment" => &["?requestPayment"],
+        "PutBucketRequestPayment" => &["?requestPayment", CHECKSUM, TRAILER],
+        "GetBucketAccelerateConfiguration" => &["?accelerate"],
+        "PutBucketAccelerateConfiguration" => &["?accelerate", CHECKSUM, TRAILER],
         "GetBucketLogging" => &["?logging"],
+        "PutBucketLogging" => &["?logging", CHECKSUM, TRAILER],
         "GetBucketNotificationConfiguration" => &["?notification"],
         "GetBucketAcl" | "GetObjectAcl" => &["?acl ?versionId"],
         "PutBucketAcl" | "PutObjectAcl" => &["?acl ?versionId", ACL, CHECKSUM],
@@ -65,7 +71,9 @@ fn words(operation: &str) -> Option<&'static [Words]> {
             &["?tagging ?versionId"]
         }
         "PutBucketTagging" | "PutObjectTagging" => &["?tagging ?versionId", CHECKSUM, TRAILER],
-        "DeleteBucketPolicy" => &["?policy"],
+        "GetBucketPolicy" | "DeleteBucketPolicy" => &["?policy"],
+        "PutBucketPolicy" => &["?policy", CHECKSUM, TRAILER],
+        "GetBucketPolicyStatus" => &["?policyStatus"],
         "GetBucketEncryption" | "DeleteBucketEncryption" => &["?encryption"],
         "DeleteBucketWebsite" => &["?website"],
         "DeleteBucketReplication" => &["?replication"],
@@ -104,7 +112,6 @@ fn words(operation: &str) -> Option<&'static [Words]> {
 /// Returns the code with which S3 says that a bucket lacks a setting, for those that no bucket has here.
 pub fn never_configured(operation: &str) -> Option<&'static str> {
     Some(match operation {
-        "GetBucketPolicy" | "GetBucketPolicyStatus" => "NoSuchBucketPolicy",
         "GetBucketWebsite" => "NoSuchWebsiteConfiguration",
         "GetBucketReplication" => "ReplicationConfigurationNotFoundError",
         "GetBucketOwnershipControls" => "OwnershipControlsNotFoundError",

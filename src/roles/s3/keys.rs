@@ -1,9 +1,11 @@
 //! `cairn s3 key`: access keys for the gateways' clients.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use cairn_cli::client::{self, Client};
@@ -12,8 +14,11 @@ use cairn_cli::connection::{Connection, WithConnection};
 use cairn_cli::output::{self, Table};
 use cairn_cli::quoting::shell_word;
 use cairn_engine::{ErrorCode, FileSystem, User};
-use cairn_gateway::{access_keys, user_table};
+use cairn_gateway::access_keys::{self, AccessKey};
+use cairn_gateway::user_table;
+use cairn_host::clock::{Clock as _, RealClock};
 use cairn_local_cluster::local_config;
+use cairn_s3::key_limits::{self, KeyLimits};
 use cairn_s3::{Config, access_key};
 use cairn_setup::accounts;
 use clap::{Args, Subcommand};
@@ -28,7 +33,7 @@ use crate::roles::gateways;
 pub enum Key {
     /// Create an access key, and print it as commands that set a shell's environment
     Create(WithConnection<Create>),
-    /// List the access keys with their users
+    /// List the access keys with their users and limits
     Ls(WithConnection<List>),
     /// Remove access keys; gateways reject them within 30 s
     Rm(WithConnection<Remove>),
@@ -40,6 +45,15 @@ pub struct Create {
     /// User of the key: a name of the cluster (`cairn user ls`) or of this machine [default: yourself]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    /// Limit the key to this bucket
+    #[arg(long, value_name = "BUCKET", value_parser = key_limits::bucket_name)]
+    bucket: Option<String>,
+    /// Limit the key to reading and listing
+    #[arg(long)]
+    read_only: bool,
+    /// End the key after this time, such as 90m, 12h or 30d
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    expires: Option<Duration>,
     /// Address for the clients, such as a load balancer's [default: that of section `[s3]`, or of a running gateway]
     #[arg(long, value_name = "URL", value_parser = url)]
     endpoint: Option<String>,
@@ -109,7 +123,11 @@ async fn create(
             "no key created: no S3 gateway runs that this machine can reach; start one (`cairn s3`, or `cairn cluster add s3`), or give --endpoint URL"
         );
     }
-    let created = access_key::create(&client.files, uid, gid, issuer).await;
+
+    let expires_ns =
+        args.expires.map(|time| RealClock.now_ns().saturating_add_unsigned(time.as_nanos() as u64));
+    let limits = KeyLimits { bucket: args.bucket, read_only: args.read_only, expires_ns };
+    let created = access_key::create(&client.files, uid, gid, issuer, limits).await;
     let (id, secret) = created.map_err(|error| match error.code {
         ErrorCode::NotFound => {
             anyhow!("no S3 gateway has run in this cluster yet, or /.s3 was removed: start or restart one, then create keys")
@@ -155,6 +173,18 @@ fn url(text: &str) -> Result<String, &'static str> {
     }
 }
 
+/// Reads the time for which a key is valid.
+fn lifetime(text: &str) -> Result<Duration, &'static str> {
+    const DAY: u64 = 86_400;
+    const LONGEST: u64 = 36_500 * DAY;
+
+    let seconds = [('s', 1), ('m', 60), ('h', 3600), ('d', DAY)]
+        .into_iter()
+        .find_map(|(unit, seconds)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds));
+    let seconds = seconds.filter(|seconds| (1..=LONGEST).contains(seconds));
+    seconds.map(Duration::from_secs).ok_or("a time from 1s to 36500d is expected, in s, m, h or d")
+}
+
 /// Returns the numbers of a user and its group.
 async fn numbers(client: &Client, own: &User, name: Option<&str>) -> Result<(u32, u32)> {
     let table = user_table::Table::load(client.cluster(), client.cred()).await?;
@@ -190,19 +220,56 @@ pub(super) fn endpoint(config: &Config) -> String {
 
 async fn list(client: &Client, args: List) -> Result<()> {
     let keys = access_keys::list(&client.files).await?;
+    let limits = readable_limits(client, &keys).await?;
     let mut names = Names::load(client).await;
+
     if args.json {
         let keys: Vec<_> = keys
             .iter()
-            .map(|key| json!({ "access_key_id": key.id, "user": names.user(key.uid), "uid": key.uid, "created_ns": key.created_ns }))
+            .map(|key| json!({ "access_key_id": key.id, "user": names.user(key.uid), "uid": key.uid, "created_ns": key.created_ns, "limits": limits.get(&key.id) }))
             .collect();
         return output::print_json(&json!(keys));
     }
-    let mut table = Table::new(&["Access key", "User", "Created"]);
+    let mut table = Table::new(&["Access key", "User", "Created", "Limits"]);
     for key in keys {
-        table.row(vec![key.id.clone(), names.user(key.uid), output::local_time(key.created_ns, false)]);
+        let shown =
+            limits.get(&key.id).map_or("?".to_owned(), |limits| described(limits, RealClock.now_ns()));
+        table.row(vec![
+            key.id.clone(),
+            names.user(key.uid),
+            output::local_time(key.created_ns, false),
+            shown,
+        ]);
     }
     output::print(table.render(0))
+}
+
+/// Returns the limits by the ids of their keys. They are stored with the secrets, which few clients may read.
+async fn readable_limits(client: &Client, keys: &[AccessKey]) -> Result<BTreeMap<String, KeyLimits>> {
+    let mut limits = BTreeMap::new();
+    for key in keys {
+        match access_key::find(&client.files, &key.id).await {
+            Err(error) if matches!(error.code, ErrorCode::PermissionDenied | ErrorCode::NotPermitted) => {
+                break;
+            }
+            found => limits.extend(found?.map(|(key, protected)| (key.id, protected.limits))),
+        }
+    }
+    Ok(limits)
+}
+
+fn described(limits: &KeyLimits, now_ns: i64) -> String {
+    if limits.is_empty() {
+        return "none".into();
+    }
+
+    let verb = if limits.has_expired(now_ns) { "expired" } else { "expires" };
+    let parts = [
+        limits.bucket.as_ref().map(|bucket| format!("bucket {bucket}")),
+        limits.read_only.then(|| "read-only".to_owned()),
+        limits.expires_ns.map(|end| format!("{verb} {}", output::local_time(end, false))),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 async fn remove(client: &Client, args: Remove) -> Result<()> {
@@ -222,6 +289,14 @@ async fn remove(client: &Client, args: Remove) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lifetime_has_a_unit() {
+        assert_eq!(lifetime("90m"), Ok(Duration::from_secs(5400)));
+        for text in ["", "30", "0d", "-1d", "1.5h", "1M", "36501d", "18446744073709551615d"] {
+            assert!(lifetime(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn clients_get_an_address_that_they_can_reach() {

@@ -1,19 +1,26 @@
 //! The directories of a bucket as a walk reads them.
 
 use cairn_engine::filesystem::is_draft_name;
-use cairn_proto::ErrorCode;
-use cairn_proto::fs::{FileKind, NodeRef};
+use cairn_proto::fs::FileKind;
+use cairn_proto::path::by_inode;
+use cairn_proto::{ErrorCode, snapshot};
 use futures::{StreamExt, TryStreamExt};
 
 use super::walk::DirectoryReader;
 use crate::call::Call;
 use crate::error::{Result, bail, unless_missing};
-use crate::key_path::node;
-use crate::object_record::ATTRIBUTE;
+use crate::object_record::{ATTRIBUTE, IMPLICIT, ObjectRecord};
 use crate::wire::{self, Entry, Page, with_xattr};
 
 /// Number of symbolic links that are followed at the same time.
 const CONCURRENT_LINKS: usize = 16;
+
+/// What a lookup does with a symbolic link at the end of its path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Links {
+    Followed,
+    Kept,
+}
 
 /// Reads the directories of a call's bucket.
 pub struct ClusterReader<'a> {
@@ -26,8 +33,14 @@ pub struct ClusterReader<'a> {
 }
 
 impl ClusterReader<'_> {
-    fn node(&self, directory: &str, name: &str) -> NodeRef {
-        node(&format!("{}/{directory}{name}", self.call.bucket_path()))
+    /// Returns the attributes and the record of a name. `None`: it is missing, or the caller may not see it.
+    async fn find(&self, directory: &str, name: &str, links: Links) -> Result<Option<Entry>> {
+        let found = async {
+            let at = self.call.place_in(&self.call.bucket_path(), &format!("{directory}{name}")).await?;
+            with_xattr(&self.call.files, at, links == Links::Followed, 0, ATTRIBUTE).await
+        };
+        let found = visible(found.await)?;
+        Ok(found.map(|(attr, value)| Entry { name: name.to_owned(), attr, value: value.unwrap_or_default() }))
     }
 
     /// Returns an entry if it is a key or a part of keys.
@@ -42,17 +55,19 @@ impl ClusterReader<'_> {
             );
         }
         // A link stands for its file. Directories are left out: a link may lead to one above it.
-        let target =
-            with_xattr(&self.call.files, self.node(directory, &entry.name), true, 0, ATTRIBUTE).await;
-        let file = visible(target)?.filter(|(attr, _)| attr.kind() == FileKind::File);
-        Ok(file.map(|(attr, value)| Entry { attr, value: value.unwrap_or_default(), ..entry }))
+        let links = if self.call.caller.follows_links() { Links::Followed } else { Links::Kept };
+        let target = self.find(directory, &entry.name, links).await?;
+        Ok(target.filter(|target| target.attr.kind() == FileKind::File))
     }
 }
 
 impl DirectoryReader for ClusterReader<'_> {
     async fn page(&self, directory: &str, after: &[u8]) -> Result<Page> {
-        let found =
-            wire::page(&self.call.files, self.node(directory, ""), after, self.page_size, ATTRIBUTE).await;
+        let found = async {
+            let at = self.call.directory_in(&self.call.bucket_path(), directory).await?;
+            wire::page(&self.call.files, at, after, self.page_size, ATTRIBUTE).await
+        };
+        let found = found.await;
         if directory == self.top
             && found.as_ref().is_err_and(|error| error.code == ErrorCode::PermissionDenied)
         {
@@ -66,9 +81,24 @@ impl DirectoryReader for ClusterReader<'_> {
     }
 
     async fn subdirectory(&self, directory: &str, name: &str) -> Result<Option<Entry>> {
-        let found = with_xattr(&self.call.files, self.node(directory, name), false, 0, ATTRIBUTE).await;
-        let found = visible(found)?.filter(|(attr, _)| attr.kind() == FileKind::Directory);
-        Ok(found.map(|(attr, value)| Entry { name: name.to_owned(), attr, value: value.unwrap_or_default() }))
+        Ok(self
+            .find(directory, name, Links::Kept)
+            .await?
+            .filter(|entry| entry.attr.kind() == FileKind::Directory))
+    }
+
+    async fn is_key(&self, directory: &Entry) -> Result<bool> {
+        if !directory.value.is_empty() {
+            return Ok(ObjectRecord::is_directory_key(&directory.value));
+        }
+        // No client has to delete it.
+        if snapshot::is_inside(directory.attr.inode) {
+            return Ok(false);
+        }
+
+        let found =
+            with_xattr(&self.call.gateway.root, by_inode(directory.attr.inode), false, 0, IMPLICIT).await;
+        Ok(unless_missing(found)?.is_some_and(|(_, mark)| mark.is_none()))
     }
 }
 

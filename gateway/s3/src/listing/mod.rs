@@ -13,8 +13,8 @@ use s3s::dto::{
 };
 
 use crate::call::Call;
-use crate::caller::owner;
-use crate::error::{Result, bail, s3_error};
+use crate::caller::{Scope, owner};
+use crate::error::{Result, bail, needs_key, s3_error};
 use crate::lookup::READ;
 use crate::object_record::{ObjectRecord, timestamp};
 use crate::understood::check_version;
@@ -62,7 +62,12 @@ impl<'a> KeyQuery<'a> {
 
 /// Returns the first keys that a query wants.
 async fn keys(call: &Call, query: &KeyQuery<'_>) -> Result<KeyPage> {
+    // The prefix that counts is the one that is listed, however the request has spelled it.
+    if matches!(&call.caller.scope, Scope::Published(publication) if !publication.lists(query.prefix)) {
+        return Err(needs_key());
+    }
     call.bucket(READ).await?;
+
     let top = &query.prefix[..query.prefix.rfind('/').map_or(0, |slash| slash + 1)];
     // One more key tells whether there are more.
     let reader = ClusterReader { call, top, page_size: query.limit as u32 + 1 };

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use cairn_proto::fs::FileKind;
 use cairn_proto::limits::MAX_NAME;
+use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 
 use crate::error::Result;
-use crate::object_record::ObjectRecord;
 use crate::wire::{Entry, Page};
 
 /// Reads directories. Paths are relative to the bucket, and end with a slash unless they are empty.
@@ -21,6 +21,9 @@ pub trait DirectoryReader: Sync {
     /// Returns the entry of a directory by its name, if it is a directory.
     fn subdirectory(&self, directory: &str, name: &str)
     -> impl Future<Output = Result<Option<Entry>>> + Send;
+
+    /// Whether a directory is a key of its own, and not just a part of the keys in it.
+    fn is_key(&self, directory: &Entry) -> impl Future<Output = Result<bool>> + Send;
 }
 
 /// The next thing in a listing.
@@ -70,8 +73,8 @@ impl Frame {
         Frame { path, name_prefix: name_prefix.into(), start, enters, after, ..Frame::default() }
     }
 
-    /// Reads the first page. Returns the directory's own key, which precedes all others in it, if that is listed: a client
-    /// has put it, or nothing else would show the directory.
+    /// Reads the first page. Returns the directory's own key, which precedes all others in it, if that is listed: the
+    /// directory would outlive its content, or nothing else would show it.
     async fn begin(&mut self, reader: &impl DirectoryReader) -> Result<Option<Item>> {
         self.has_begun = true;
         self.add_earlier_directories(reader).await?;
@@ -89,8 +92,9 @@ impl Frame {
                 reader.subdirectory(parent, name).await?
             }
         };
-        let listed = entry.filter(|entry| self.is_empty || ObjectRecord::is_directory_key(&entry.value));
-        Ok(listed.map(|entry| Item { key: self.path.clone(), entry: Some(entry) }))
+        let Some(entry) = entry else { return Ok(None) };
+        let is_listed = self.is_empty || reader.is_key(&entry).await?;
+        Ok(is_listed.then(|| Item { key: self.path.clone(), entry: Some(entry) }))
     }
 
     /// Returns the next entry in the order of keys.
@@ -143,8 +147,10 @@ impl Frame {
         let first = first_name(&start);
         let names =
             first.char_indices().filter(|(at, next)| *at > 0 && *next < '/').map(|(at, _)| &first[..at]);
-        // The beginning of a name need not be one: `.` of `..data`.
-        let is_name = |name: &str| cairn_proto::path::check_name(name.as_bytes()).is_ok();
+        // The beginning of a name need not be one: `.` of `..data`. No directory lists its snapshots.
+        let is_name = |name: &str| {
+            cairn_proto::path::check_name(name.as_bytes()).is_ok() && name.as_bytes() != SNAPSHOT_DIR_NAME
+        };
         for name in names.filter(|name| name.starts_with(&self.name_prefix) && is_name(name)) {
             if let Some(entry) = reader.subdirectory(&self.path, name).await? {
                 self.waiting.insert(format!("{name}/"), entry);
