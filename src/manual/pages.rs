@@ -119,7 +119,12 @@ fn exit_status(page: &mut Roff, command: &Command) {
     page.control("SH", ["EXIT STATUS"]);
     codes.iter().for_each(|(code, meaning)| entry(page, code, meaning));
     if name_of(command).trim_start_matches("cairn-") == "sync" {
-        entry(page, "23", "Nothing failed, but a source kept changing while it was read.");
+        entry(page, "3", "With rsync's flags: the destination has to be a directory, but is not.");
+        entry(
+            page,
+            "23",
+            "A source kept changing while it was read or, with rsync's flags, could not be copied.",
+        );
         entry(page, "24", "Nothing failed, but a source vanished before it was read.");
     }
     if matches!(name_of(command).trim_start_matches("cairn-"), "put" | "get" | "cp" | "mirror-run") {

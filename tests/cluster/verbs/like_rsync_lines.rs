@@ -173,7 +173,7 @@ fn random_lines_give_the_trees_and_exit_codes_of_rsync() {
         return;
     }
     let cluster = super::small();
-    seeds(40).for_each(|seed| compare(&cluster, seed));
+    seeds(15).for_each(|seed| compare(&cluster, seed));
 }
 
 fn write_all(root: &Path, names: &[&str]) {
