@@ -81,11 +81,11 @@ pub fn coverage(status: &fs::ClusterStatus) -> Coverage {
 pub fn describe(status: &fs::ClusterStatus) -> String {
     let count = |wanted| states(status).filter(|state| *state == wanted).count();
     let nodes = counted(states(status).count() as u64, "node");
-    let mut text = format!("the disks of {} of {nodes} are encrypted", count(NodeState::Encrypted));
+    let mut text = format!("{} of {nodes} store data only on encrypted disks", count(NodeState::Encrypted));
 
     let unknown = count(NodeState::Outdated) + count(NodeState::Silent);
     if unknown > 0 {
-        text += &format!(", those of {unknown} unknown");
+        text += &format!(", {unknown} unknown");
     }
     format!("{text}; require_encryption is {}", if is_required(status) { "on" } else { "off" })
 }
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(coverage(&status), Coverage::Unconfirmed);
         assert_eq!(
             describe(&status),
-            "the disks of 2 of 3 nodes are encrypted, those of 1 unknown; require_encryption is on"
+            "2 of 3 nodes store data only on encrypted disks, 1 unknown; require_encryption is on"
         );
 
         status.datanodes[0].set_admin(fs::AdminState::Decommissioning);

@@ -30,9 +30,9 @@ impl Store {
             let why = format!("{:?} has the snapshot {:?}", path(&kept.path), path(&kept.name));
             return Err(ErrorCode::Busy.because(why));
         }
-        let is_locked = |it: &fs::SnapshotInfo| it.locked_until_ns != 0;
-        if schedules.iter().any(|it| it.lock_ms != 0) || own.iter().any(is_locked) {
-            let why = "it has locked snapshots; have an administrator end its schedule, and wait for the locks to end";
+        if schedules.iter().any(|it| it.lock_ms != 0) {
+            let why =
+                "a schedule locks its snapshots; have an administrator end it, and wait for the locks to end";
             return Err(ErrorCode::Busy.because(why));
         }
         // The schedules end last: only they tell a repeated call which snapshots it may remove.

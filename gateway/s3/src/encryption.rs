@@ -10,21 +10,24 @@ use s3s::dto::{
 };
 
 use crate::call::Call;
-use crate::error::{Result, bail, not_configured};
+use crate::error::{Error, Result, bail, not_configured, s3_error};
 use crate::gateway::Gateway;
 
 /// The header in requests and responses.
 pub const HEADER: &str = "x-amz-server-side-encryption";
 /// Time for which an answer of the leader is used.
-const MAX_AGE: Duration = Duration::from_secs(5);
+const MAX_AGE: Duration = Duration::from_secs(1);
 
 /// What the leader has last said about the disks, and when.
 #[derive(Default)]
 pub struct KnownCoverage(Mutex<Option<(Instant, Coverage)>>);
 
-/// Whether the gateway confirms encryption. A node that is silent gets no data, so its failure changes nothing.
-fn is_confirmed(coverage: Coverage) -> bool {
-    matches!(coverage, Coverage::Complete | Coverage::Unconfirmed)
+/// Returns what counts after an answer of the leader. A node that has fallen silent still has the disks that it had.
+fn updated(last: Option<Coverage>, answered: Coverage) -> Coverage {
+    match (last, answered) {
+        (Some(known @ (Coverage::Complete | Coverage::Incomplete)), Coverage::Unconfirmed) => known,
+        _ => answered,
+    }
 }
 
 impl Gateway {
@@ -34,11 +37,7 @@ impl Gateway {
             return Ok(known);
         }
 
-        let present = match (coverage(&self.cluster.status().await?), last) {
-            // The silent node may be the one with a plain disk.
-            (Coverage::Unconfirmed, Some((_, Coverage::Incomplete))) => Coverage::Incomplete,
-            (present, _) => present,
-        };
+        let present = updated(last.map(|(_, known)| known), coverage(&self.cluster.status().await?));
         *self.encryption.0.lock() = Some((Instant::now(), present));
         Ok(present)
     }
@@ -50,21 +49,35 @@ impl Gateway {
         }
 
         match self.coverage().await? {
-            coverage if is_confirmed(coverage) => Ok(()),
+            Coverage::Complete => Ok(()),
+            Coverage::Unconfirmed => Err(unconfirmed()),
             Coverage::NotRequired => bail!(
                 NotImplemented,
                 "AES256 needs encrypted disks; have an administrator encrypt them, and set require_encryption."
             ),
-            _ => bail!(NotImplemented, "AES256 needs encrypted disks, but one is not; see `cairn doctor`."),
+            Coverage::Incomplete => {
+                bail!(NotImplemented, "AES256 needs encrypted disks, but one is not; see `cairn doctor`.")
+            }
         }
     }
+}
+
+fn unconfirmed() -> Error {
+    s3_error!(
+        ServiceUnavailable,
+        "Encryption not confirmed: a node has not reported its disks; retry, or have an administrator start or remove it."
+    )
 }
 
 /// Answers `GetBucketEncryption`.
 pub async fn get_of_bucket(call: &Call, _: GetBucketEncryptionInput) -> Result<GetBucketEncryptionOutput> {
     call.bucket(0).await?;
-    if !is_confirmed(call.gateway.coverage().await?) {
-        return Err(not_configured("ServerSideEncryptionConfigurationNotFoundError"));
+    match call.gateway.coverage().await? {
+        Coverage::Complete => {}
+        Coverage::Unconfirmed => return Err(unconfirmed()),
+        Coverage::NotRequired | Coverage::Incomplete => {
+            return Err(not_configured("ServerSideEncryptionConfigurationNotFoundError"));
+        }
     }
 
     let sse_algorithm = ServerSideEncryption::from_static(ServerSideEncryption::AES256);
@@ -75,4 +88,20 @@ pub async fn get_of_bucket(call: &Call, _: GetBucketEncryptionInput) -> Result<G
     };
     let configuration = ServerSideEncryptionConfiguration { rules: vec![rule] };
     Ok(GetBucketEncryptionOutput { server_side_encryption_configuration: Some(configuration) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_node_counts_as_encrypted_only_if_it_was_known_to_be() {
+        use Coverage::{Complete, Incomplete, NotRequired, Unconfirmed};
+        let before = [None, Some(NotRequired), Some(Incomplete), Some(Complete)];
+        assert_eq!(
+            before.map(|last| updated(last, Unconfirmed)),
+            [Unconfirmed, Unconfirmed, Incomplete, Complete]
+        );
+        assert_eq!(updated(Some(Complete), Incomplete), Incomplete);
+    }
 }

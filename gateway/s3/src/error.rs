@@ -56,6 +56,8 @@ impl From<cairn_proto::Error> for Error {
                 s3_error!(AccessDenied, "The user of this access key may not do this: {error}")
             }
             ErrorCode::ReadOnly => s3_error!(AccessDenied, "Nothing can be changed there: {error}"),
+            // A directory with snapshots. Clients would retry an internal error.
+            ErrorCode::Busy => s3_error!(AccessDenied, "That cannot be changed now: {error}"),
             ErrorCode::Invalid => s3_error!(InvalidArgument, "{error}"),
             ErrorCode::NameTooLong => s3_error!(KeyTooLongError, "{error}"),
             ErrorCode::FileTooBig => s3_error!(EntityTooLarge, "{error}"),
