@@ -29,6 +29,11 @@ pub(super) fn next(schedule: &Schedule) -> i64 {
     schedule.done_ns.saturating_add(nanos(schedule.every_ms)).max(schedule.set_ns)
 }
 
+/// Whether half an interval has passed since the run after the last success was due.
+pub(crate) fn is_half_an_interval_late(schedule: &Schedule, now_ns: i64) -> bool {
+    now_ns.saturating_sub(next(schedule)) >= nanos(schedule.every_ms) / 2
+}
+
 /// Whether a run is late, or a namenode has not written its backup. A run has half an interval to succeed, but at least
 /// a minute and at most an hour.
 pub fn is_overdue(info: &ScheduleInfo, now_ns: i64) -> bool {

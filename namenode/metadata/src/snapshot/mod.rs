@@ -40,6 +40,7 @@ use crate::key;
 use crate::namespace::permission::{READ, SEARCH, require, require_owner};
 use crate::namespace::resolve::{resolve, resolve_with_mirror};
 use crate::records::{self, InodeRef};
+use crate::schedule::timing;
 use crate::snapshot::index::{existing, names, newest_of};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -73,7 +74,11 @@ pub(crate) fn create_scheduled(
 ) -> ApplyResult<SnapshotInfo> {
     let at = Some(NodeRef { inode: schedule.directory, ..NodeRef::default() });
     let found = directory(batch, &Cred::root(), &at)?;
-    mirror::refuse_snapshot_above(batch, found.id)?;
+
+    // Root on any client can leave a mirror in the middle of a round.
+    if schedule.lock_ms == 0 || !timing::is_half_an_interval_late(schedule, batch.date) {
+        mirror::refuse_snapshot_above(batch, found.id)?;
+    }
     take(batch, found.id, name, schedule.lock_ms)
 }
 

@@ -1,8 +1,9 @@
 //! No sequence of commands without the right `admin` removes a locked snapshot, or ends a schedule that locks.
 
+use cairn_proto::fs::change_mirror::Step;
 use cairn_proto::fs::{
-    ListSchedules, LockSnapshot, PurgeTrash, RemoveTree, RenameMode, RunSchedule, ScheduleInfo, SetSchedule,
-    Transaction,
+    ChangeMirror, ClaimMirror, ListSchedules, LockSnapshot, PurgeTrash, RemoveTree, RenameMode, RunSchedule,
+    ScheduleInfo, SetSchedule, Transaction,
 };
 use cairn_proto::limits::{LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::mutation_properties::Privilege;
@@ -218,6 +219,21 @@ fn a_flood_of_snapshots_stops_no_schedule_that_locks() {
     assert_eq!(cluster.snapshot("/other", "s").unwrap_err().code, ErrorCode::NoSpace);
     cluster.run_next_hour();
     assert_eq!(cluster.all_snapshots().len(), 2);
+}
+
+#[test]
+fn a_mirror_that_stays_in_a_round_stops_no_schedule_that_locks() {
+    let mut cluster = TestCluster::with_data(LEVEL_0_5);
+    cluster.schedule_hourly(1, Some(3)).unwrap();
+    let claim = ClaimMirror { source: Some(Default::default()), take_over: false };
+    for step in [Step::Claim(claim), Step::Begin(Default::default())] {
+        cluster.run(Op::ChangeMirror(ChangeMirror { at: at("/up/data/sub"), step: Some(step) })).unwrap();
+    }
+    assert_eq!(cluster.snapshot(DATA, "t").unwrap_err().code, ErrorCode::Busy);
+
+    cluster.time_ns += HOUR_NS;
+    cluster.run_next_hour();
+    assert_eq!(cluster.all_snapshots().iter().filter(|it| it.locked_until_ns != 0).count(), 1);
 }
 
 #[test]
