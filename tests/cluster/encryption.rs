@@ -69,9 +69,10 @@ fn a_new_plain_disk_is_refused_at_each_start_until_it_counts_as_encrypted() {
         let _process = Killed(own_datanode(&cluster).spawn().unwrap());
         let status = cluster.wait_for("the refusal", |status| {
             let node = datanode(status, "own");
-            node["address"] != address && node["failed"][0]["cause"].to_string().contains("not encrypted")
+            // The cause stays on record from the last start, so only the capacity shows that this one has refused the disk.
+            let has_cause = node["failed"][0]["cause"].to_string().contains("not encrypted");
+            node["address"] != address && has_cause && node["capacity"] == 0
         });
-        assert_eq!(datanode(&status, "own")["capacity"], 0);
         address = datanode(&status, "own")["address"].clone();
     }
 
