@@ -9,7 +9,7 @@ use cairn_cli::paths::ClusterPath;
 use clap::{Args, Subcommand};
 
 use super::server::{Protocol, SYSTEM_DIR};
-use super::table::{Access, Share, ShareTable, id_of};
+use super::table::{Access, Share, id_of};
 use super::words::{Account, Name, Network, Subdir};
 
 /// Environment variable with the default of `--dir`.
@@ -73,7 +73,7 @@ pub struct Nfs {
     manage_gids: bool,
     /// Export id, which is part of each file handle [default: derived from the name]
     #[arg(long, value_name = "N")]
-    id: Option<NonZeroU16>,
+    pub(super) id: Option<NonZeroU16>,
     /// Name of this NFS server; to take over from another machine, give that one's [default: as before, or the host name]
     #[arg(long, value_name = "NAME")]
     pub(super) server: Option<Name>,
@@ -156,18 +156,12 @@ impl Common {
 }
 
 impl Nfs {
-    /// Returns the share as it would join `table`.
-    pub(super) fn share(&self, table: Option<&ShareTable>) -> Result<Share, Usage> {
-        let access = |id| Access::Nfs {
-            id: self.id.unwrap_or(id),
+    pub(super) fn share(&self) -> Result<Share, Usage> {
+        self.common.share(&self.clients, |name| Access::Nfs {
+            id: self.id.unwrap_or_else(|| id_of(name)),
             root_squash: !self.no_root_squash,
             privileged_port: !self.insecure,
             manage_gids: self.manage_gids,
-        };
-        let share = self.common.share(&self.clients, |name| access(id_of(name)))?;
-        Ok(match table {
-            Some(table) => Share { access: access(table.default_id(&share)), ..share },
-            None => share,
         })
     }
 }

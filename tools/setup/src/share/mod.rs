@@ -20,6 +20,7 @@ mod table;
 mod tests;
 mod words;
 
+use std::num::NonZeroU16;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
@@ -44,9 +45,8 @@ use words::{Account, Name, Subdir};
 pub fn nfs(connection: Connection, args: Nfs) -> BoxFuture<'static, Result<u8>> {
     Box::pin(async move {
         let server = Server::new(&args.place.dir, Protocol::Nfs)?;
-        // `add` reports a table that cannot be read.
-        let share = args.share(server.recorded_table().unwrap_or_default().as_ref())?;
-        add(&connection, &server, &share, args.server).await?;
+        let share = args.share()?;
+        let share = add(&connection, &server, share, Identity { server: args.server, id: args.id }).await?;
 
         if let Some(id) = share.id().filter(|id| *id != table::id_of(&share.name)) {
             print_line(format_args!("To move this share to another machine, give --id {id} there"))?;
@@ -62,7 +62,7 @@ pub fn smb(connection: Connection, args: Smb) -> BoxFuture<'static, Result<u8>> 
         let server = Server::new(&args.place.dir, Protocol::Smb)?;
         let share = args.share()?;
         share.users().iter().try_for_each(check_account)?;
-        add(&connection, &server, &share, None).await?;
+        let share = add(&connection, &server, share, Identity::default()).await?;
 
         if server.dir.join(samba::DOMAIN_CONFIG).exists() {
             print_line("Users of the domain log in with their domain passwords")?;
@@ -75,26 +75,30 @@ pub fn smb(connection: Connection, args: Smb) -> BoxFuture<'static, Result<u8>> 
     })
 }
 
-async fn add(
-    connection: &Connection,
-    server: &Server,
-    share: &Share,
-    server_name: Option<Name>,
-) -> Result<()> {
+/// What NFS clients recognize an export by, as far as the command has given it.
+#[derive(Default)]
+struct Identity {
+    server: Option<Name>,
+    id: Option<NonZeroU16>,
+}
+
+/// Returns the share as it is recorded.
+async fn add(connection: &Connection, server: &Server, mut share: Share, given: Identity) -> Result<Share> {
     let client = Client::connect("share", connection).await?;
     let checked = check_directory(&client, &share.path).await;
     client.close(false).await;
-    let share = &Share { inode: checked?.cast_signed(), ..share.clone() };
+    share.inode = checked?.cast_signed();
     server.check_startable()?;
 
     // Work out the new table.
     let lock = server.lock()?;
     let mut old = server.table()?;
     let mut table = table_to_change(server, old.as_ref(), client.cluster().cluster_id())?;
-    cairn_cli::role::set(&mut table.server, server_name);
+    cairn_cli::role::set(&mut table.server, given.server);
+    share.set_id(given.id.unwrap_or_else(|| table.default_id(&share)));
     table.insert(share.clone())?;
     let mount = Mount::of(server, &share.name);
-    let is_change = old.as_ref() != Some(&table) || !mount.is_up() || server.has_left_out(share)?;
+    let is_change = old.as_ref() != Some(&table) || !mount.is_up() || server.has_left_out(&share)?;
     if is_change {
         server.check_changeable()?;
     }
@@ -140,7 +144,8 @@ async fn add(
     if server.has_units {
         server.start().await?;
     }
-    report(server, &table, share)
+    report(server, &table, &share)?;
+    Ok(share)
 }
 
 fn table_to_change(server: &Server, old: Option<&ShareTable>, cluster_id: String) -> Result<ShareTable> {

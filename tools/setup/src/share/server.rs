@@ -207,7 +207,7 @@ impl Server {
     }
 
     /// Returns the table, also one without shares.
-    pub fn recorded_table(&self) -> Result<Option<ShareTable>> {
+    fn recorded_table(&self) -> Result<Option<ShareTable>> {
         let path = self.dir.join(TABLE);
         let Some(text) = read_if_exists(&path)? else { return Ok(None) };
         ShareTable::parse(&text).map(Some).with_context(|| format!("cannot read {}", path.display()))

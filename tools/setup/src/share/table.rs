@@ -67,6 +67,17 @@ impl Share {
         }
     }
 
+    /// Sets the id of an export. An SMB share has none.
+    pub fn set_id(&mut self, new: NonZeroU16) {
+        if let Access::Nfs { id, .. } = &mut self.access {
+            *id = new;
+        }
+    }
+
+    fn export(&self) -> Option<Export> {
+        self.id().map(|id| Export { id, inode: self.inode })
+    }
+
     /// Returns who may log in over SMB.
     pub fn users(&self) -> &[Account] {
         match &self.access {
@@ -128,14 +139,14 @@ pub struct ShareTable {
     pub shares: Vec<Share>,
     /// A client that has stayed mounted still has their file handles, which any export with the same id would accept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former_exports: Vec<FormerExport>,
+    pub former_exports: Vec<Export>,
 }
 
-/// An export that was removed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormerExport {
+/// An export id, and the directory that has had it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Export {
     id: NonZeroU16,
-    path: Subdir,
+    inode: i64,
 }
 
 impl ShareTable {
@@ -171,8 +182,9 @@ impl ShareTable {
 
     /// Returns the id of an export without `--id`: that of its name, or else the next that no other directory has had.
     pub fn default_id(&self, share: &Share) -> NonZeroU16 {
+        let replaced = self.get(&share.name).and_then(Share::export);
         let is_spent =
-            |id| self.former_exports.iter().any(|former| former.id == id && former.path != share.path);
+            |id| self.former_exports.iter().chain(&replaced).any(|it| it.id == id && it.inode != share.inode);
         let mut id = id_of(&share.name);
         while is_spent(id) && id < NonZeroU16::MAX {
             id = id.saturating_add(1);
@@ -201,7 +213,9 @@ impl ShareTable {
         for other in &self.shares {
             let Share { name, path, .. } = other;
             if *name == share.name && *path == share.path {
-                if let Some(id) = other.id().filter(|id| Some(*id) != share.id()) {
+                if let Some(id) =
+                    other.id().filter(|id| Some(*id) != share.id() && other.inode == share.inode)
+                {
                     bail!("another id would make the file handles of {name} stale; give --id {id}");
                 }
 
@@ -219,7 +233,7 @@ impl ShareTable {
             }
         }
 
-        self.shares.retain(|other| other.name != share.name);
+        self.remove(&share.name);
         self.former_exports.retain(|former| Some(former.id) != share.id());
         self.shares.push(share);
         self.shares.shared_sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
@@ -229,7 +243,7 @@ impl ShareTable {
     /// Removes the share with this name, if there is one.
     pub fn remove(&mut self, name: &Name) {
         for share in self.shares.extract_if(.., |share| share.name == *name) {
-            self.former_exports.extend(share.id().map(|id| FormerExport { id, path: share.path }));
+            self.former_exports.extend(share.export());
         }
     }
 }

@@ -20,7 +20,7 @@ struct Line {
 
 fn share(line: &str) -> Result<Share> {
     match Line::try_parse_from(["share"].into_iter().chain(line.split(' ')))?.verb {
-        Verb::Nfs(on) => Ok(on.args.share(None)?),
+        Verb::Nfs(on) => Ok(on.args.share()?),
         Verb::Smb(on) => Ok(on.args.share()?),
         _ => panic!("{line} shares nothing"),
     }
@@ -191,15 +191,29 @@ fn export_ids_depend_only_on_names() {
 
 #[test]
 fn another_directory_never_gets_the_id_of_a_removed_export() {
-    let lines = ["nfs /2025 --name data --clients ::1", "nfs /2026 --name data --clients ::1"];
-    let [old, new] = lines.map(|line| share(line).unwrap());
-    let mut table = table(&lines[..1]).unwrap();
+    let old = Share { inode: 5, ..share("nfs /2025 --name data --clients ::1").unwrap() };
+    let new = Share { inode: 6, ..share("nfs /2026 --name data --clients ::1").unwrap() };
+    let mut table = table(&[]).unwrap();
+    table.insert(old.clone()).unwrap();
 
     table.remove(&old.name);
     let table = ShareTable::parse(&table.text().unwrap()).unwrap();
 
     assert_eq!(Some(table.default_id(&old)), old.id());
     assert_ne!(Some(table.default_id(&new)), old.id());
+}
+
+#[test]
+fn a_directory_that_was_replaced_in_place_gets_another_id_once() {
+    let mut table = table(&[]).unwrap();
+    let ids = [5, 5, 6, 6, 7].map(|inode| {
+        let mut share = Share { inode, ..share("nfs /abc --clients ::1").unwrap() };
+        share.set_id(table.default_id(&share));
+        table.insert(share).unwrap();
+        table.shares[0].id().unwrap().get()
+    });
+
+    assert_eq!(ids, [7091, 7091, 7092, 7092, 7093]);
 }
 
 #[test]
