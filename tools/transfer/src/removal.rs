@@ -93,23 +93,26 @@ impl Copier {
             if old.is_directory() && !is_whole && !self.remove_entries(to, path, old).await? {
                 return Ok(false);
             }
-            let mut names = 1;
-            if is_whole && options.mode == Mode::Sync {
+
+            // Printed afterwards, since a snapshot or a lock may keep the tree.
+            let (mut names, mut below) = (1, Vec::new());
+            let is_counted = options.mode == Mode::Sync;
+            if is_whole && (is_counted || options.verbose) {
+                let note = |path: &[u8], item: &Item| {
+                    names += u64::from(is_counted);
+                    below.extend(options.verbose.then(|| (path.to_vec(), item.is_directory())));
+                };
+                let listed = each_below(to, path, old, note).await;
                 // A tree can go into the trash without being readable, but not past a limit.
-                let counted = each_below(to, path, old, |_, _| names += 1).await;
-                options.max_delete.map_or(Ok(()), |_| counted)?;
+                if is_counted && options.max_delete.is_some() {
+                    listed?;
+                }
             }
             if self.removals_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(names)).is_err() {
                 self.withheld.fetch_add(names, Relaxed);
                 return Ok(false);
             }
 
-            // Printed afterwards, since a snapshot or a lock may keep the tree.
-            let mut below = Vec::new();
-            if is_whole && options.verbose {
-                let note = |path: &[u8], item: &Item| below.push((path.to_vec(), item.is_directory()));
-                let _ = each_below(to, path, old, note).await;
-            }
             if !options.dry_run {
                 self.discard(to, old).await?;
             }
