@@ -15,8 +15,7 @@ use super::types::{LogId, Types};
 pub const MAX_IN_FLIGHT: usize = 8;
 /// Number of bytes in flight from which no request follows. On a slow link, more would only delay the heartbeats.
 const FULL_BYTES: usize = 256 << 10;
-/// Timeout of a request, in addition to its transfer time: up to four round trips to open the stream and get the answer,
-/// and the receiver's fsync.
+/// Timeout for opening a stream, and for a request in addition to its transfer time. It includes the receiver's fsync.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum bandwidth to a member, in bytes per second: half of its share if four followers are behind 2 Mbit/s. This only
 /// bounds the wait for a member that is connected and hangs; the connection detects silence much earlier.

@@ -57,6 +57,11 @@ impl Standing {
     }
 }
 
+/// Not a count: a leader that has removed itself goes on until the change is committed.
+fn has_others(own: u64, members: impl IntoIterator<Item = u64>) -> bool {
+    members.into_iter().any(|member| member != own)
+}
+
 impl Ticker {
     /// Runs until the group stops.
     pub async fn run(self) {
@@ -84,7 +89,7 @@ impl Ticker {
         let heard = server.current_leader.and_then(|_| self.contact.last_leader_message());
         Standing {
             state: server.state,
-            has_other_members: server.membership_config.nodes().any(|(id, _)| *id != server.id),
+            has_other_members: has_others(server.id, server.membership_config.nodes().map(|(id, _)| *id)),
             lease_end: heard.map(|heard| heard + self.lease),
         }
     }
@@ -115,5 +120,10 @@ mod tests {
         assert_eq!(Standing { state: ServerState::Leader, ..follower }.duty(now), Duty::Heartbeats);
         assert_eq!(restarted.duty(now), Duty::Elections);
         assert_eq!([follower.duty(now), follower.duty(later)], [Duty::AwaitExpiry(later), Duty::Elections]);
+    }
+
+    #[test]
+    fn a_leader_that_has_removed_itself_is_not_alone() {
+        assert_eq!([has_others(1, [1]), has_others(1, [1, 2]), has_others(1, [2])], [false, true, true]);
     }
 }
