@@ -171,8 +171,15 @@ impl RaftHandle {
     pub async fn transfer_leader(&self, to: u64, approved: impl Future<Output = ()>) -> Result<(), Error> {
         let _one = self.changing.lock().await;
         self.ensure_readable().await?;
-        if !self.members().1.contains(&to) {
+        let (members, voters) = self.members();
+        if !members.contains_key(&to) {
             return Err(ErrorCode::NotFound.because(format!("namenode {to} among the voters")));
+        }
+        if !voters.contains(&to) {
+            let cause = format!(
+                "namenode {to} is still a learner; try again when `cairn status` shows it as a voter"
+            );
+            return Err(ErrorCode::Busy.because(cause));
         }
         if to == self.id {
             return Ok(());
