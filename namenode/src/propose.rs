@@ -2,6 +2,9 @@
 //!
 //! Commands wait in one bounded queue. While fewer than a few entries are in flight, all queued commands (up to a
 //! limit) form the next entry; so a single command is sent at once, and under load entries grow by themselves.
+//!
+//! An entry costs each namenode far more than a command does. So it overlaps earlier entries only if it has as many commands as
+//! they have together: two clients never wait for each other, and eight share two entries instead of spreading over three.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +15,7 @@ use cairn_proto::fs::{Command, Cred, Mutation, Outcome, mutation, outcome};
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Error, ErrorCode};
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::fatal::FatalSignal;
@@ -28,6 +31,8 @@ const BATCH_COMMANDS: usize = 2048;
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of entries in flight.
 const ENTRIES_AHEAD: usize = 3;
+/// Number of commands that are worth an entry, however many are in flight.
+const ENOUGH_COMMANDS: usize = 32;
 /// Time for which [`Proposer::propose`] waits for an outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -120,35 +125,79 @@ impl Proposer {
     }
 }
 
-async fn drain(
-    group: RaftHandle,
-    clock: LogClock,
-    counters: Arc<Metrics>,
-    mut waiting: mpsc::Receiver<Waiting>,
-) {
-    let entries = Arc::new(Semaphore::new(ENTRIES_AHEAD));
-    let mut deferred: Option<Waiting> = None;
-    loop {
-        let Ok(permit) = entries.clone().acquire_owned().await else { return };
-        let Some(first) = (match deferred.take() {
-            Some(first) => Some(first),
-            None => waiting.recv().await,
-        }) else {
-            return;
+/// The receiving end of the queue, which cuts it into entries.
+struct Batcher {
+    waiting: mpsc::Receiver<Waiting>,
+    /// The command that the last entry had no room for.
+    deferred: Option<Waiting>,
+    entries: Arc<Semaphore>,
+    commands_in_flight: watch::Sender<usize>,
+}
+
+/// Counts an entry and its commands as in flight, until it is dropped.
+struct InFlight {
+    _entry: OwnedSemaphorePermit,
+    commands: usize,
+    total: watch::Sender<usize>,
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.total.send_modify(|total| *total -= self.commands);
+    }
+}
+
+impl Batcher {
+    fn new(waiting: mpsc::Receiver<Waiting>) -> Batcher {
+        let entries = Arc::new(Semaphore::new(ENTRIES_AHEAD));
+        Batcher { waiting, deferred: None, entries, commands_in_flight: watch::Sender::new(0) }
+    }
+
+    /// Waits until the next entry is due, and returns its commands. `None`: the queue has ended.
+    async fn next_entry(&mut self) -> Option<(Vec<Waiting>, InFlight)> {
+        let _entry = self.entries.clone().acquire_owned().await.ok()?;
+        let first = match self.deferred.take() {
+            Some(first) => first,
+            None => self.waiting.recv().await?,
         };
+
         let mut bytes = first.bytes;
-        let mut commands = vec![first.command];
-        let mut completions = vec![first.queued];
+        let mut commands = vec![first];
         while commands.len() < BATCH_COMMANDS {
-            let Ok(next) = waiting.try_recv() else { break };
+            let Some(next) = self.further_command(commands.len()).await else { break };
             if bytes + next.bytes > BATCH_BYTES {
-                deferred = Some(next);
+                self.deferred = Some(next);
                 break;
             }
             bytes += next.bytes;
-            commands.push(next.command);
-            completions.push(next.queued);
+            commands.push(next);
         }
+
+        self.commands_in_flight.send_modify(|total| *total += commands.len());
+        let in_flight = InFlight { _entry, commands: commands.len(), total: self.commands_in_flight.clone() };
+        Some((commands, in_flight))
+    }
+
+    /// Returns a queued command, and waits for one only while the `gathered` ones are too few for an entry.
+    async fn further_command(&mut self, gathered: usize) -> Option<Waiting> {
+        if let Ok(next) = self.waiting.try_recv() {
+            return Some(next);
+        }
+
+        let mut in_flight = self.commands_in_flight.subscribe();
+        tokio::select! {
+            biased;
+            _ = in_flight.wait_for(|total| gathered >= ENOUGH_COMMANDS.min(*total)) => None,
+            next = self.waiting.recv() => next,
+        }
+    }
+}
+
+async fn drain(group: RaftHandle, clock: LogClock, counters: Arc<Metrics>, waiting: mpsc::Receiver<Waiting>) {
+    let mut batcher = Batcher::new(waiting);
+    while let Some((entry, in_flight)) = batcher.next_entry().await {
+        let (commands, completions): (Vec<Command>, Vec<QueuedCommand>) =
+            entry.into_iter().map(|waiting| (waiting.command, waiting.queued)).unzip();
         let batch = clock.entry(commands);
         counters.proposed(completions.len());
         let since = Instant::now();
@@ -157,7 +206,8 @@ async fn drain(
             Ok(pending) => {
                 let counters = counters.clone();
                 drop(tokio::spawn(async move {
-                    deliver(pending, completions, permit, || counters.commits.observe(since.elapsed())).await;
+                    deliver(pending, completions, in_flight, || counters.commits.observe(since.elapsed()))
+                        .await;
                 }));
             }
             Err(error) => completions.into_iter().for_each(|queued| queued.complete(Err(error.clone()))),
@@ -169,11 +219,11 @@ async fn drain(
 async fn deliver(
     pending: Pending,
     completions: Vec<QueuedCommand>,
-    permit: OwnedSemaphorePermit,
+    in_flight: InFlight,
     applied: impl FnOnce(),
 ) {
     let result = pending.await;
-    drop(permit);
+    drop(in_flight);
     match result {
         Ok(outcomes) => {
             applied();
@@ -184,5 +234,73 @@ async fn deliver(
             }
         }
         Err(error) => completions.into_iter().for_each(|queued| queued.complete(Err(error.clone()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn submit(queue: &mpsc::Sender<Waiting>, count: usize, bytes: usize) {
+        for _ in 0..count {
+            let queued = QueuedCommand {
+                request: RequestId::default(),
+                on_outcome: Box::new(drop),
+                operation: 0,
+                since: Instant::now(),
+                counters: Arc::default(),
+            };
+            assert!(queue.try_send(Waiting { command: Command::default(), bytes, queued }).is_ok());
+        }
+    }
+
+    fn start() -> (mpsc::Sender<Waiting>, Batcher) {
+        let (queue, waiting) = mpsc::channel(MAX_QUEUED_COMMANDS);
+        (queue, Batcher::new(waiting))
+    }
+
+    #[test]
+    fn an_entry_overlaps_others_once_it_has_as_many_commands() {
+        let (queue, mut batcher) = start();
+        let mut lone = || {
+            submit(&queue, 1, 10);
+            batcher.next_entry().now_or_never().flatten().expect("two clients never wait")
+        };
+        let _both = [lone(), lone()];
+
+        let mut third = pin!(batcher.next_entry());
+        submit(&queue, 1, 10);
+        assert!(third.as_mut().now_or_never().is_none());
+        submit(&queue, 1, 10);
+        assert_eq!(third.now_or_never().flatten().unwrap().0.len(), 2);
+    }
+
+    #[test]
+    fn a_lone_command_goes_when_the_entry_before_it_ends() {
+        let (queue, mut batcher) = start();
+        submit(&queue, 4, 10);
+        let first = batcher.next_entry().now_or_never().flatten().unwrap();
+
+        let mut second = pin!(batcher.next_entry());
+        submit(&queue, 1, 10);
+        assert!(second.as_mut().now_or_never().is_none());
+        drop(first);
+        assert_eq!(second.now_or_never().flatten().unwrap().0.len(), 1);
+    }
+
+    #[test]
+    fn a_large_or_full_entry_does_not_wait() {
+        for (count, bytes, taken) in [(ENOUGH_COMMANDS, 10, ENOUGH_COMMANDS), (2, BATCH_BYTES, 1)] {
+            let (queue, mut batcher) = start();
+            submit(&queue, 2 * ENOUGH_COMMANDS, 10);
+            let _first = batcher.next_entry().now_or_never().flatten().unwrap();
+
+            submit(&queue, count, bytes);
+            assert_eq!(batcher.next_entry().now_or_never().flatten().unwrap().0.len(), taken);
+        }
     }
 }
