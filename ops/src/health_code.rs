@@ -77,7 +77,7 @@ codes! {
         "Stop one of them: a copy of a data directory must not run beside the original.";
     /// Namenodes do not respond.
     NamenodesUnreachable => "NAMENODES_UNREACHABLE",
-        "Check their machines and network, and restart those that have stopped or hang; with a majority gone, nothing can be changed.";
+        "Look at their machines, network and logs, and start those that have stopped; with a majority gone, nothing can be changed.";
     /// The group has two namenodes.
     NamenodesTooFew => "NAMENODES_TOO_FEW",
         "Add a third namenode: a group of two stops when either of them fails.";
