@@ -16,7 +16,9 @@ use crate::launcher::{Launcher, run};
 pub const REQUIRED: [&str; 5] = ["curl", "git", "rsync", "sqlite3", "tar"];
 
 const DATABASE: &str = "files.db";
-const IMPORT: &str = "BEGIN; CREATE TABLE IF NOT EXISTS files (name TEXT PRIMARY KEY, content BLOB); \
+/// `IMMEDIATE`, because a transaction that has begun by reading does not wait for the write lock.
+const IMPORT: &str = "BEGIN IMMEDIATE; \
+    CREATE TABLE IF NOT EXISTS files (name TEXT PRIMARY KEY, content BLOB); \
     REPLACE INTO files SELECT name, data FROM fsdir('.') WHERE data IS NOT NULL; COMMIT;";
 /// Prints only `ok`, unless the database is damaged or a file cannot be written.
 const EXPORT: &str = "PRAGMA integrity_check; SELECT name FROM files WHERE writefile(name, content) IS NULL;";
