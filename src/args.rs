@@ -103,7 +103,9 @@ pub enum Command {
     Status(WithConnection<commands::status::Status>),
     /// Monitor the cluster interactively
     Top(WithConnection<top::Top>),
-    /// Open the web dashboard with your certificate
+    /// Open the web dashboard in a browser
+    ///
+    /// It has the rights of your certificate. For a local cluster, it has buttons to kill and start nodes.
     Dashboard(WithConnection<commands::dashboard::Dashboard>),
     /// Diagnose this machine's setup and the cluster
     ///

@@ -6,7 +6,7 @@ use clap::{ArgAction, Args};
 
 #[derive(Args, Default, PartialEq, Eq)]
 pub struct RsyncFlags {
-    /// Read the line as rsync does, where DIR becomes TO/DIR and DIR/ becomes TO; the same as -rlptgo
+    /// Use rsync's archive mode (-rlptgo) and its rules for paths: copy DIR to TO/DIR, and DIR/ to TO
     #[arg(short, long, action = ArgAction::Count)]
     archive: u8,
     /// With -a and --files-from: copy all below the listed directories

@@ -7,23 +7,26 @@ use clap::Args;
 
 use crate::timeouts::seconds;
 
+/// Sets these options apart from a command's own in `--help`.
+const HEADING: &str = "Common options";
+
 /// Where the cluster is and what to log; taken before or after the command's name.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Connection {
     /// Addresses of the namenodes [default: CAIRN_NAMENODES, then the configuration file]
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = HEADING)]
     pub namenodes: Vec<String>,
     /// Configuration file in TOML [default: CAIRN_CONFIG]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
     pub config: Option<PathBuf>,
     /// Directory with a certificate, which turns on TLS [default: CAIRN_TLS, then the configuration file]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = HEADING)]
     pub tls: Option<PathBuf>,
     /// Timeout of an operation while the cluster does not respond [default: 60; a mount's calls have none]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, help_heading = HEADING)]
     pub timeout: Option<Duration>,
     /// Log filter for stderr, such as info or cairn_engine=debug [default: RUST_LOG]
-    #[arg(long, value_name = "FILTER")]
+    #[arg(long, value_name = "FILTER", help_heading = HEADING)]
     pub log: Option<String>,
 }
 
