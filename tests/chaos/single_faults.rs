@@ -396,6 +396,10 @@ fn chunks_of_a_killed_mount_are_sealed_and_its_garbage_is_purged() {
     }
     let mut env = TestEnv::start(Shape { datanodes: 3, ..SHAPE });
     let point = point(&env);
+    let launcher = env.nodes.launcher(env.nodes.client_host(0));
+    // Otherwise the trash keeps the removed file, and not only the mount's session.
+    launcher.cairn(&["config", "set", "trash_unlinks", "off"]).expect("the setting");
+
     let synced = vec![1; 3 << 20];
     fs::write(point.join("stays"), &synced).expect("a file");
     File::open(point.join("stays")).and_then(|file| file.sync_all()).expect("a sync");
