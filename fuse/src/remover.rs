@@ -13,23 +13,19 @@ use crate::programs::Program;
 
 /// The remover of a process that is not known, or is a file server.
 const UNKNOWN: u64 = 0;
-/// Sets SQLite apart from the program that it is a part of. No process ID has this bit.
-const SQLITE: u64 = 1 << 31;
 
 /// The ends of the names of the files that SQLite keeps beside a database.
 const JOURNAL_SUFFIXES: [&[u8]; 3] = [b"-journal", b"-wal", b"-shm"];
 /// The bytes of a database at which the lock of a writer begins: SQLite's "pending" and "reserved" bytes.
 const WRITER_LOCK_STARTS: [u64; 2] = [0x4000_0000, 0x4000_0001];
 
-/// Returns the `remover` of a name. It outlasts a handover of the mount to another process.
-pub(crate) fn of(caller: Caller, name: &[u8], mount: &MountState) -> u64 {
+/// Returns the `remover` of a request. It outlasts a handover of the mount to another process.
+pub(crate) fn of(caller: Caller, mount: &MountState) -> u64 {
     static PID_SPACE: LazyLock<u32> = LazyLock::new(pid_space);
 
     let program = Program::of(caller);
     let process = program.process().filter(|_| !mount.is_file_server(program));
-    let remover = process.map_or(UNKNOWN, |process| u64::from(*PID_SPACE) << 32 | u64::from(process));
-
-    if ends_transaction(program, name, mount) { remover | SQLITE } else { remover }
+    process.map_or(UNKNOWN, |process| u64::from(*PID_SPACE) << 32 | u64::from(process))
 }
 
 /// Tells the process IDs of this mount from those of other machines and containers.
@@ -39,9 +35,9 @@ fn pid_space() -> u32 {
     crc32c(&[&boot[..], &namespace.to_le_bytes()].concat())
 }
 
-/// Whether SQLite itself removes its journal. If that came back with the tree, it would undo what was committed.
-fn ends_transaction(program: Program, name: &[u8], mount: &MountState) -> bool {
+/// Whether SQLite itself removes its journal. If that came back from the trash, it would undo what was committed.
+pub(crate) fn ends_transaction(caller: Caller, name: &[u8], mount: &MountState) -> bool {
     let is_writers = |range: &LockRange| WRITER_LOCK_STARTS.contains(&range.start);
     JOURNAL_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
-        && mount.locks.has_exclusive(program, is_writers)
+        && mount.locks.has_exclusive(Program::of(caller), is_writers)
 }

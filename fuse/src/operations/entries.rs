@@ -128,8 +128,11 @@ impl MountState {
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         self.restore_streams(caller, name).await?;
         let lost = self.lost_inode_at(child(name)?).await;
-        let remover = remover::of(caller, name.1, self);
-        let removed = self.cluster.unlink_for(&self.cred(caller), child(name)?, remover).await;
+        let (cred, at) = (self.cred(caller), child(name)?);
+        let removed = match remover::ends_transaction(caller, name.1, self) {
+            true => self.cluster.unlink_for_good(&cred, at).await,
+            false => self.cluster.unlink_for(&cred, at, remover::of(caller, self)).await,
+        };
         self.note_indirect_change();
         if removed.is_ok() {
             self.cache.dentries.moved(name, None);
@@ -144,7 +147,7 @@ impl MountState {
         self.restore_streams(caller, name).await?;
         let lost = self.lost_inode_at(child(name)?).await;
         let (cred, at) = (self.cred(caller), child(name)?);
-        let remover = remover::of(caller, name.1, self);
+        let remover = remover::of(caller, self);
         let rmdir = || self.cluster.rmdir_for(&cred, at.clone(), remover);
         let removed = self.cluster.despite_drafts(&cred, &at, rmdir).await;
         self.note_indirect_change();

@@ -193,7 +193,8 @@ impl Restoring<'_> {
         );
         if let Some(newest) = others.iter().max_by_key(|part| part.last) {
             self.client.report.note(format!(
-                "{}: the trash keeps {} from there that other commands had removed before, last {}; to get them too, repeat this with --merge",
+                "{}: the trash keeps {} from there that other programs had removed before, perhaps on purpose, last {}; name those \
+                 that you need, or repeat this with --merge",
                 self.item.path,
                 output::entries(others.iter().map(|part| part.names).sum()),
                 ClusterPath::new(&newest.path),

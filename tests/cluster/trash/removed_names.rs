@@ -185,6 +185,10 @@ fn a_program_that_removes_its_own_databases_gets_no_journals_back() {
 
     cluster.ok(&["trash", "restore", "/d"]);
     assert_eq!(cluster.ok(&["ls", "/d"]), "delete.db\nwal.db\n");
+
+    // Nor does a second restore bring them.
+    let report = cluster.fails(&["trash", "restore", "--merge", "--include-new", "/d"]);
+    assert!(report.contains("not in the trash"), "{report}");
 }
 
 #[test]
