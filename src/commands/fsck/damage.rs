@@ -181,7 +181,7 @@ impl Tally {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckResult {
     Healthy,
-    /// All bytes can be read, but there are other problems.
+    /// No bytes are known to be lost, but there are other problems.
     Degraded,
     /// Some bytes cannot be read.
     Corrupt,

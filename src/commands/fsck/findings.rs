@@ -1,8 +1,8 @@
 //! The results of a check, as its parts find them and the report shows them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_engine::fs::{ChunkInfo, ChunkState, DatanodeInfo};
+use cairn_engine::fs::{ChunkInfo, ChunkState, DatanodeInfo, Liveness};
 use cairn_proto::coding::Coding;
 use cairn_proto::redundancy::Topology;
 
@@ -65,6 +65,15 @@ fn is_parity(chunk: &ChunkInfo) -> bool {
         .is_some_and(|(stripe, coding)| stripe.index as usize >= coding.data())
 }
 
+/// Whether a datanode is suspect, or was dead under an earlier leader and has not reported to this one.
+fn is_silent(node: &DatanodeInfo) -> bool {
+    match node.liveness() {
+        Liveness::Suspect => true,
+        Liveness::Unknown => node.silent_since_ns != 0,
+        Liveness::Live | Liveness::Dead => false,
+    }
+}
+
 /// All results of a check.
 #[derive(Default)]
 pub struct Findings {
@@ -86,14 +95,19 @@ pub struct Findings {
     pub dots: u64,
     /// The racks and hosts by which the placement is judged.
     pub topology: Topology,
+    /// Datanodes that are silent, but not yet dead for the leader, which still counts their replicas.
+    silent: BTreeSet<u32>,
+    /// Those of them that hold a part of what was checked.
+    pub silent_holders: BTreeSet<u32>,
 }
 
 impl Findings {
-    /// Takes note of the racks and hosts.
+    /// Takes note of the racks and hosts, and of the silent datanodes.
     pub fn set_datanodes(&mut self, nodes: &[DatanodeInfo]) {
         let places =
             nodes.iter().map(|node| (node.node, [&*node.rack, &*node.host], node.liveness(), node.admin()));
         self.topology = Topology::new(places);
+        self.silent = nodes.iter().filter(|node| is_silent(node)).map(|node| node.node).collect();
     }
 
     /// Adds a chunk to the counts, once.
@@ -102,6 +116,10 @@ impl Findings {
             self.tally.chunk(chunk);
             self.tally.misplaced +=
                 u64::from(classify(chunk) == State::Fine && self.topology.is_misplaced(chunk));
+
+            let own = chunk.replicas.iter().map(|replica| &replica.node);
+            let holders = own.chain(chunk.others.iter().flat_map(|part| &part.holders));
+            self.silent_holders.extend(holders.filter(|node| self.silent.contains(node)));
         }
     }
 
@@ -125,7 +143,40 @@ impl Findings {
             || tally.misplaced > 0
             || tally.bad_replicas > 0
             || tally.unreadable > 0
+            || !self.silent_holders.is_empty()
             || !self.counts.is_empty();
         if is_odd { CheckResult::Degraded } else { CheckResult::Healthy }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_engine::fs::ReplicaInfo;
+
+    use super::*;
+
+    #[test]
+    fn a_chunk_on_a_silent_datanode_is_not_reported_as_healthy() {
+        let verdict = |liveness: Liveness, silent_since_ns, holder| {
+            let mut findings = Findings::default();
+            findings.set_datanodes(&[
+                DatanodeInfo { node: 1, liveness: liveness.into(), silent_since_ns, ..Default::default() },
+                DatanodeInfo { node: 2, liveness: Liveness::Live.into(), ..Default::default() },
+            ]);
+
+            let replicas = vec![ReplicaInfo { node: holder, ..Default::default() }];
+            let state = ChunkState::Sealed.into();
+            findings.count(&ChunkInfo { chunk: 1, state, replication: 1, replicas, ..Default::default() });
+            findings.verdict()
+        };
+
+        assert_eq!(verdict(Liveness::Suspect, 0, 1), CheckResult::Degraded);
+        assert_eq!(
+            verdict(Liveness::Unknown, 7, 1),
+            CheckResult::Degraded,
+            "it was dead before the failover"
+        );
+        assert_eq!(verdict(Liveness::Unknown, 0, 1), CheckResult::Healthy, "only the leader is new");
+        assert_eq!(verdict(Liveness::Suspect, 0, 2), CheckResult::Healthy, "it has none of these chunks");
     }
 }

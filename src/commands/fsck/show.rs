@@ -150,6 +150,13 @@ fn hints(findings: &Findings, status: &ClusterStatus) -> Vec<String> {
     let tally = &findings.tally;
     let mut hints: Vec<&str> = Vec::new();
     let obstacle = repair_obstacle(status).map(|why| format!("some replicas cannot be repaired now: {why}"));
+    let silent = format!(
+        "datanodes with replicas of these files are silent ({}), so more may be unreadable: start them, or check again once they count as dead",
+        names::datanodes(status, findings.silent_holders.iter().copied())
+    );
+    if !findings.silent_holders.is_empty() {
+        hints.push(&silent);
+    }
     if tally.missing > 0 || findings.damage.iter().any(|(_, damaged)| damaged.state == State::Missing) {
         hints.push(
             "missing chunks come back with a datanode that holds them: start the dead ones (`cairn status`)",
