@@ -47,7 +47,7 @@ codes! {
     // Of a cluster.
     /// Chunks have no replica on a datanode that lives.
     ChunksMissing => "CHUNKS_MISSING",
-        "Bring back the datanodes that hold them; `cairn fsck` names the files.";
+        "Bring back datanodes that are down, or restore the files from a copy; `cairn fsck` names them.";
     /// Too few datanodes take new data.
     WritesBlocked => "WRITES_BLOCKED",
         "Start or add datanodes, or end their maintenance with `cairn node recommission`.";

@@ -95,7 +95,8 @@ fn cause_of<'a>(effect: &Problem, reasons: &'a [Problem]) -> Option<&'a Problem>
 fn explains(cause: HealthCode, effect: HealthCode) -> bool {
     use HealthCode::{
         ChunksCounting, ChunksMisplaced, ChunksMissing, ChunksUnderReplicated, DatanodesDead,
-        DatanodesSuspect, DatanodesTooFew, DatanodesUnreachable, DirectoriesFailed, WritesBlocked,
+        DatanodesSuspect, DatanodesTooFew, DatanodesUnreachable, DirectoriesFailed, PolicyUnmet,
+        WritesBlocked,
     };
 
     match cause {
@@ -107,9 +108,10 @@ fn explains(cause: HealthCode, effect: HealthCode) -> bool {
                 | ChunksMisplaced
                 | ChunksCounting
                 | DatanodesTooFew
+                | PolicyUnmet
         ),
         DirectoriesFailed => matches!(effect, ChunksMissing | ChunksUnderReplicated | ChunksCounting),
-        DatanodesSuspect => matches!(effect, WritesBlocked | ChunksCounting),
+        DatanodesSuspect => matches!(effect, WritesBlocked | ChunksUnderReplicated | ChunksCounting),
         DatanodesTooFew => matches!(effect, WritesBlocked | ChunksUnderReplicated),
         _ => false,
     }
@@ -172,7 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn a_suspect_datanode_explains_no_missing_chunks() {
+    fn dead_datanodes_explain_an_unmet_policy() {
+        assert_eq!(grouped(&[HealthCode::DatanodesDead, HealthCode::PolicyUnmet]).len(), 1);
+    }
+
+    #[test]
+    fn a_suspect_datanode_explains_under_replicated_chunks_but_no_missing_ones() {
+        assert_eq!(grouped(&[HealthCode::ChunksUnderReplicated, HealthCode::DatanodesSuspect]).len(), 1);
         assert_eq!(grouped(&[HealthCode::ChunksMissing, HealthCode::DatanodesSuspect]).len(), 2);
     }
 
