@@ -264,9 +264,9 @@ fn a_warning_names_only_files_that_the_viewer_could_list() {
     make_file(&file, 1024, 1);
     cluster.ok(&["mkdir", "-p", "/open", "/private", "/unlisted/open"]);
     let all = ["/open/a", "/private/b", "/unlisted/open/c"];
-    for path in all {
-        cluster.ok(&["put", text(&file), path]);
-    }
+    cluster.ok(&["put", text(&file), all[0]]);
+    cluster.ok(&["put", text(&file), all[1]]);
+    cluster.ok(&["ln", all[1], all[2]]);
     for (mode, path) in
         [("755", "/open"), ("700", "/private"), ("711", "/unlisted"), ("755", "/unlisted/open")]
     {
@@ -362,7 +362,7 @@ fn a_large_cluster_fits_on_the_page(page: &mut Browser) {
             ({ ...one, node: index + 1, name: `<img>${index + 1}`, state: 'live', liveness: index === 776 ? 'dead' : 'live' }));
           sample.status.namenodes.forEach((node) => (node.name = node.address));
           nodes.update(sample, () => ({ read: 0, written: 0 }));
-          map.update({ width: 4096, stretches: Array.from({ length: 500 }, (_, index) => [+(index === 9), 0, 0, 2000, 0, 0]) });
+          map.update({ width: 4096, stretches: Array.from({ length: 500 }, (_, index) => [+(index === 9), 0, 0, 2000, 0, 0]) }, sample.status.repair);
           const all = (selector) => [...document.querySelectorAll(selector)].map((one) => one.textContent);
           const hosts = all('#datanodes-rows .name');
           const filter = Object.assign(document.getElementById('datanodes-filter'), { value: '#99' });

@@ -37,6 +37,7 @@ pub mod trash;
 mod txn;
 pub mod user_limits;
 
+pub use accounting::accounting_dir::parents;
 pub use accounting::claims::room_of as claimed_room;
 pub use accounting::migrate::migrate;
 pub use accounting::portion::recalls_for as portion_recalls;

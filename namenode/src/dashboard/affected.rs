@@ -96,8 +96,11 @@ impl Search {
         // Deleted files have no record, or no parent while they are open.
         let mut directories = BTreeMap::<u64, Vec<u64>>::new();
         for id in inodes {
-            if let Some(inode) = records::inode(view, id)?.filter(|inode| inode.parent != 0) {
-                directories.entry(inode.parent).or_default().push(id);
+            let Some(inode) = records::inode(view, id)?.filter(|inode| inode.parent != 0) else { continue };
+            let parents = cairn_metadata::parents(&inode);
+            self.is_partial |= parents.is_none();
+            for &parent in parents.unwrap_or(&[inode.parent]) {
+                directories.entry(parent).or_default().push(id);
             }
         }
         Ok(directories)

@@ -69,7 +69,7 @@ fn list_directories(batch: &Batch, file: &mut InodeRef) -> Result<(), StoreError
 }
 
 /// Returns the directories that have a name of an inode; `None`: its record does not list all of them.
-pub(crate) fn parents(inode: &Inode) -> Option<&[u64]> {
+pub fn parents(inode: &Inode) -> Option<&[u64]> {
     if inode.kind() == FileKind::Directory || inode.nlink <= 1 {
         return Some(std::slice::from_ref(&inode.parent));
     }

@@ -61,7 +61,7 @@ function draw({ here, sample }) {
   set("figure-data", bytes(status.live_bytes));
   set("cluster", `cluster ${status.cluster_id}`);
   picture.update(sample);
-  map.update(sample.chunks);
+  map.update(sample.chunks, status.repair);
   nodes.update(sample, activity.nodeRates);
   files.update(status);
   upkeep.update(status);

@@ -16,6 +16,7 @@ let isFile = false;
 let latest = 0;
 let datanodes = [];
 let health;
+let isCounting = false;
 // The marks of unreadable files and of the directories above them, by `bytesOf` their paths.
 let marks = new Map();
 
@@ -66,8 +67,9 @@ export function open(names, asFile) {
 
 /** Takes in the status of a sample. */
 export function update(status) {
-  const hasChanged = status.health !== health;
+  const hasChanged = status.health !== health || status.repair.counting !== isCounting;
   ({ datanodes, health } = status);
+  isCounting = status.repair.counting;
   if (hasChanged && isShown("files")) loadMarks();
 }
 
@@ -103,8 +105,8 @@ async function loadMarks() {
   const answer = isMissing() && await query("affected?code=CHUNKS_MISSING").catch(() => ({ files: [], partial: true }));
 
   // The data may have come back during the query.
-  if (!answer || !isMissing()) return drawMarks([]);
-  const unmarked = answer.partial ? "Files without a mark" : "Files in snapshots get no mark, and";
+  if (!answer || !isMissing()) return drawMarks([], isCounting && "Chunks are being counted, so unreadable files may have no mark yet.");
+  const unmarked = answer.partial || isCounting ? "Files without a mark" : "Files in snapshots get no mark, and";
   drawMarks(answer.files, `${unmarked} may be unreadable, too. As root, \`cairn fsck /\` checks all files.`);
 }
 

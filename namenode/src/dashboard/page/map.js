@@ -45,9 +45,10 @@ let cells = [];
 let chosen = null;
 
 /** Draws the chunks. The legend has no numbers: the map is older than the summary, and would contradict it. */
-export function update({ stretches, width }) {
+export function update({ stretches, width }, { counting }) {
   const all = stretches.flat().reduce((sum, count) => sum + count, 0);
-  set("chunks-total", `${counted(all, "chunk")}, as of the last scan`);
+  set("chunks-total", `${counted(all, "chunk")}, ${counting ? "being counted: more may lack replicas" : "as of the last scan"}`);
+  map.closest(".card").classList.toggle("counting", counting);
   fill(at("chunks-legend"), ...KINDS.filter((_, kind) => stretches.some((stretch) => stretch[kind] > 0)).map(([kind, words]) => {
     const item = make("li", "", words);
     item.dataset.kind = kind;
