@@ -143,6 +143,10 @@ fn objection(
     }
     ((is_held || !records::is_dead(chunk)) && chunk.replicas.iter().all(is_gone)).then(|| match chunk.stripe {
         _ if is_held => format!("a backup of the metadata holds chunk {id}, which has no other good replica; try again when the hold has ended"),
+        _ if chunk.replicas.iter().any(|node| *node != request.node) => format!(
+            "chunk {id} has no other replica that is known to be good: its other datanodes are down, are still reporting, or have a \
+             corrupt replica of any chunk; start them, wait, or remove what `cairn fsck` names and empty the trash"
+        ),
         Some(_) => format!("chunk {id} is not restored from its stripe yet; `cairn status` shows the repair"),
         None => format!(
             "chunk {id} has no other replica that is known to be good; wait for the repair, or remove the files and \

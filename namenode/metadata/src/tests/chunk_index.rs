@@ -95,3 +95,22 @@ fn the_last_holder_of_bytes_that_may_still_be_committed_is_not_forgotten() {
     cluster.leader(Op::ExpireSession(end)).unwrap();
     cluster.leader(forget).unwrap();
 }
+
+#[test]
+fn a_refusal_to_forget_tells_doubtful_replicas_from_none() {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(FEATURE_LEVEL);
+    let inode = cluster.create("/f").unwrap().inode;
+    let chunk = cluster.allocate();
+    cluster.commit(inode, vec![Extent { file_offset: 0, chunk, chunk_offset: 0, length: 7 }]).unwrap();
+    cluster.run(Op::Seal(cairn_proto::fs::SealChunk { chunk, length: 7 })).unwrap();
+    let mut forget = |node, doubtful| {
+        cluster.leader(Op::ForgetDatanode(ForgetDatanode { node, doubtful, uid: None })).map(drop)
+    };
+
+    assert!(forget(1, vec![1, 2, 3]).unwrap_err().to_string().contains("its other datanodes"));
+
+    forget(2, vec![2]).unwrap();
+    forget(3, vec![3]).unwrap();
+    assert!(forget(1, vec![1]).unwrap_err().to_string().contains("wait for the repair"));
+}
