@@ -153,6 +153,25 @@ pub fn latest(path: &[u8], parts: Vec<Removal>) -> Vec<Removal> {
     found
 }
 
+/// Returns the parts with files that had left the directory at `path` before the `selected` removals ended.
+///
+/// Those of an earlier directory with that path are left out: its journal would damage a database of the present one.
+pub fn earlier_parts<'a>(path: &[u8], selected: &[Removal], parts: &'a [Removal]) -> Vec<&'a Removal> {
+    let end = selected.iter().map(|removal| removal.last).max().unwrap_or(0);
+    let mut begins: BTreeMap<u64, u64> = BTreeMap::new();
+    for removal in selected {
+        let begin = begins.entry(removal.remover()).or_insert(removal.first);
+        *begin = removal.first.min(*begin);
+    }
+
+    let is_selected = |part: &Removal| begins.get(&part.remover()).is_some_and(|begin| part.last >= *begin);
+    let mut others = Vec::from_iter(parts.iter().filter(|part| part.first < end && !is_selected(part)));
+
+    let replaced = others.iter().filter(|part| part.path == path).map(|part| part.last).max();
+    others.retain(|part| part.files > 0 && Some(part.last) > replaced);
+    others
+}
+
 /// Returns the process that has removed the last of these files, which are listed newest first.
 pub fn main_remover<'a>(removals: impl IntoIterator<Item = &'a Removal>) -> u64 {
     let mut removals = removals.into_iter().peekable();
@@ -248,6 +267,21 @@ mod tests {
         let parts =
             [removal(1, 1, "/d/a"), removal(2, 2, "/d/"), removal(3, 3, "/d/b"), removal(4, 4, "/d/")];
         assert_eq!(numbers(&parts), [4, 3]);
+    }
+
+    #[test]
+    fn earlier_parts_are_those_of_the_same_directory_that_were_not_selected() {
+        let parts = [
+            removal(1, 1, "/d/log-of-another-database"),
+            Removal { files: 2, ..removal(2, 2, "/d/") },
+            removal(3, 3, "/d/before-the-pause"),
+            removal(30, 4, "/d/a"),
+            removal(31, 5, "/d/"),
+        ];
+        let selected = latest(b"/d", parts.to_vec());
+
+        let earlier = earlier_parts(b"/d", &selected, &parts);
+        assert_eq!(Vec::from_iter(earlier.iter().map(|part| part.last)), [3]);
     }
 
     #[test]

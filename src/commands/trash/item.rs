@@ -190,6 +190,14 @@ async fn describe_missing(client: &Client, moved: &[TrashItem], path: &ClusterPa
             );
         }
     }
+
+    if let Some(below) = moved.iter().rev().find(|item| path.way_to(&ClusterPath::new(&item.path)).is_some())
+    {
+        return format!(
+            "no item has this path, but some are below it, such as {}; name them by their paths or a pattern (`cairn trash ls`)",
+            ClusterPath::new(&below.path)
+        );
+    }
     format!("not in the trash (`cairn trash ls`); {}", advice_for_missing(client).await)
 }
 

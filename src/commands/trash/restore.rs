@@ -100,12 +100,10 @@ impl Restoring<'_> {
         }
 
         match self.item.stored {
-            Stored::Emptied(_) => self.restore_emptied(removals).await,
-            _ => {
-                self.restore_removals(removals).await?;
-                self.note_other_removals(&removals[0]).await
-            }
+            Stored::Emptied(_) => self.restore_emptied(removals).await?,
+            _ => self.restore_removals(removals).await?,
         }
+        self.note_other_removals(removals).await
     }
 
     /// Restores what several commands may have removed from a directory.
@@ -181,20 +179,18 @@ impl Restoring<'_> {
     }
 
     /// Reports what was removed below a restored directory before: several commands may have removed one tree.
-    async fn note_other_removals(&self, restored: &Removal) -> Result<(), Error> {
+    async fn note_other_removals(&self, selected: &[Removal]) -> Result<(), Error> {
         if !self.item.is_directory {
             return Ok(());
         }
 
-        let parts = self.client.cluster().list_removed(self.client.cred(), &restored.path).await?;
-        let is_other = |part: &Removal| part.last < restored.first || part.remover() != restored.remover();
-        let others = Vec::from_iter(
-            parts.iter().filter(|part| part.first < restored.last && is_other(part) && part.files > 0),
-        );
+        let path = self.item.path.as_bytes();
+        let parts = self.client.cluster().list_removed(self.client.cred(), path).await?;
+        let others = trash::earlier_parts(path, selected, &parts);
         if let Some(newest) = others.iter().max_by_key(|part| part.last) {
             self.client.report.note(format!(
-                "{}: the trash keeps {} from there that other programs had removed before, perhaps on purpose, last {}; name those \
-                 that you need, or repeat this with --merge",
+                "{}: the trash keeps {} from there that other programs had removed before, perhaps on purpose, last {}; restore \
+                 those that you need by their paths (`cairn trash ls`)",
                 self.item.path,
                 output::entries(others.iter().map(|part| part.names).sum()),
                 ClusterPath::new(&newest.path),

@@ -40,7 +40,7 @@ follow("snapshots", {
 
 follow("trash", {
   lister: "cairn trash ls", empty: "The trash has no items.",
-  loaded: (answer) => set("trash-total", answer.keep_ms > 0 ? `items are kept for ${span(answer.keep_ms / 1000)}` : "the trash is off"),
+  loaded: (answer) => set("trash-total", answer.keep_ms > 0 ? `items are kept for up to ${span(answer.keep_ms / 1000)}` : "the trash is off"),
   columns: [
     { title: "Path", key: (one) => one.name, cell: (one) => [make("span", "name", one.kind === "directory" ? `${one.name}/` : one.name), make("span", "sub", one.incomplete ? `${one.user}; incomplete` : one.user)] },
     size("Size"), time("Removed"),
