@@ -74,5 +74,7 @@ fn required_classes(info: &ChunkInfo) -> Option<Classes> {
     // Such a stripe may occupy all datanodes of a class, and protection outranks class.
     let has_replicated_part =
         info.coding != 0 && (info.replication > 1 || info.others.iter().any(|part| part.holders.len() > 1));
-    info.classes.filter(|classes| !classes.is_any() && is_used(info) && !has_replicated_part)
+    // Files in the trash stay where they are.
+    let is_moved = is_used(info) && !info.is_removed;
+    info.classes.filter(|classes| !classes.is_any() && is_moved && !has_replicated_part)
 }
