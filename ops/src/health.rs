@@ -208,8 +208,7 @@ fn is_missed(status: &fs::ClusterStatus, node: &fs::DatanodeInfo) -> bool {
 
 /// Whether writes wait for datanodes. Not in a cluster that has none yet, nor while they report to a new leader.
 fn are_writes_blocked(status: &fs::ClusterStatus) -> bool {
-    let is_expected =
-        |node: &fs::DatanodeInfo| node.liveness() == Liveness::Unknown && node.silent_since_ns == 0;
+    let is_expected = |node: &fs::DatanodeInfo| node.liveness() == Liveness::Unknown && !was_dead(node);
     status.writes_lack_datanodes > 0
         && !status.datanodes.is_empty()
         && !status.datanodes.iter().any(is_expected)
@@ -373,6 +372,11 @@ fn space_low(fs: &fs::FsStats, status: &fs::ClusterStatus) -> String {
             &format!("; {foreign} on the disks of datanode {name} are not its data (`du` on its machine)");
     }
     text
+}
+
+/// Whether a datanode was dead under an earlier leader, and has not reported to this one.
+pub fn was_dead(node: &fs::DatanodeInfo) -> bool {
+    node.liveness() == Liveness::Unknown && node.silent_since_ns != 0
 }
 
 /// Whether a datanode that is being decommissioned is no longer needed.

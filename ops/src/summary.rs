@@ -6,7 +6,9 @@ use cairn_proto::units::size;
 use serde_json::{Value, json};
 
 use crate::disks::{datanode_note, namenode_note};
-use crate::health::{Health, Reason, concerned, counted, is_drained, judge, liveness_name, replaced};
+use crate::health::{
+    Health, Reason, concerned, counted, is_drained, judge, liveness_name, replaced, was_dead,
+};
 use crate::health_code::HealthCode;
 use crate::repair::Repair;
 use crate::warning::Warning;
@@ -266,7 +268,7 @@ fn datanode(status: &fs::ClusterStatus, node: &fs::DatanodeInfo, name: &str) -> 
 
     let notes: [(bool, String); 8] = [
         // A new leader gives it the time to register.
-        (node.liveness() == Liveness::Unknown && node.silent_since_ns != 0, ", was dead".into()),
+        (was_dead(node), ", was dead".into()),
         (is_replaced, ", replaced".into()),
         (has_left, ", drained".into()),
         (is_leaving && !has_left, ", leaving".into()),

@@ -3,7 +3,7 @@
 use cairn_cli::output::{self, Table};
 use cairn_engine::fs::{self, Liveness};
 use cairn_ops::classes;
-use cairn_ops::health::{namenode_failures_tolerated, replaced, under_replicated};
+use cairn_ops::health::{namenode_failures_tolerated, replaced, under_replicated, was_dead};
 use cairn_ops::repair::Repair;
 use cairn_ops::summary::{Problem, Summary};
 use cairn_ops::upgrade::{Upgrade, namenode_version};
@@ -259,7 +259,7 @@ fn datanodes(status: &fs::ClusterStatus, summary: &Summary) -> String {
             state += &format!(" until {}", output::local_time(node.until_ns, false));
         }
         let heard = match node.liveness() {
-            Liveness::Unknown if node.silent_since_ns == 0 => "-".into(),
+            Liveness::Unknown if !was_dead(node) => "-".into(),
             _ => format!("{} ago", output::span(node.last_heard_ms)),
         };
         table.row(vec![

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_engine::fs::{ChunkInfo, ChunkState, DatanodeInfo, Liveness};
+use cairn_ops::health::was_dead;
 use cairn_proto::coding::Coding;
 use cairn_proto::redundancy::Topology;
 
@@ -65,13 +66,9 @@ fn is_parity(chunk: &ChunkInfo) -> bool {
         .is_some_and(|(stripe, coding)| stripe.index as usize >= coding.data())
 }
 
-/// Whether a datanode is suspect, or was dead under an earlier leader and has not reported to this one.
+/// Whether a datanode does not report, although the leader has not declared it dead.
 fn is_silent(node: &DatanodeInfo) -> bool {
-    match node.liveness() {
-        Liveness::Suspect => true,
-        Liveness::Unknown => node.silent_since_ns != 0,
-        Liveness::Live | Liveness::Dead => false,
-    }
+    node.liveness() == Liveness::Suspect || was_dead(node)
 }
 
 /// All results of a check.
