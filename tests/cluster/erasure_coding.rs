@@ -31,7 +31,8 @@ fn a_coded_tree_takes_half_the_space_and_survives_two_datanodes() {
     assert!(cluster.ok(&["policy", "get", "/cold/large"]).contains("ec-4+2"));
     let data = (90 << 20) + 1_000 * 10_000;
     cluster.wait_for("the replicas to go", |status| used(status) * 10 < data * 19);
-    cluster.ok(&["fsck", "/"]);
+    let checked = cluster.ok(&["fsck", "--files", "/"]);
+    assert!(checked.contains("/cold/large 94371840 bytes, erasure-coded: policy=ec-4+2"), "{checked}");
 
     let is_same = |name: &str| {
         let back = cluster.scratch(name);

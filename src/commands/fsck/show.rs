@@ -8,6 +8,7 @@ use cairn_engine::Metadata;
 use cairn_engine::fs::{ChunkInfo, ClusterStatus, Extent, Liveness};
 use cairn_ops::health::repair_obstacle;
 use cairn_ops::names;
+use cairn_proto::protection::Protection;
 use serde_json::{Value, json};
 
 use super::Fsck;
@@ -15,16 +16,19 @@ use super::damage::{DamagedRanges, State, bad, good};
 use super::findings::{Find, Findings, Found, MAX_NAMED};
 use crate::commands::status_text::{counted, liveness_name, present};
 
-/// Formats the name and size of a file, with the state of its `worst` chunk if that is already known.
+/// Formats the name, size and policy of a file, with the state of its `worst` chunk if that is already known.
 pub fn file_line(path: &ClusterPath, attr: &Metadata, worst: Option<State>) -> String {
-    let (size, wanted) = (attr.size, attr.replication);
+    let policy = match Protection::from_numbers(attr.replication, attr.coding) {
+        coded @ Protection::Coded(_) => format!("erasure-coded: policy={coded}"),
+        _ => format!("replicated: replication={}", attr.replication),
+    };
     let state = match worst {
         Some(State::Fine | State::Over) => ": OK",
         Some(State::Under) => ": UNDER-REPLICATED",
         Some(State::Missing | State::Corrupt | State::Unknown) => ": DAMAGED",
         None => "",
     };
-    format!("{} {size} bytes, replicated: replication={wanted}{state}\n", output::path(path))
+    format!("{} {} bytes, {policy}{state}\n", output::path(path), attr.size)
 }
 
 /// Formats the ranges of a file that lie in a lost chunk.
