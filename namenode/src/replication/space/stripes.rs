@@ -428,7 +428,8 @@ impl Stripes {
     fn abandon(&mut self, replicas: &mut Replicas, id: u64, why: &str, now_ms: u64) {
         let Some(run) = self.end(replicas, id) else { return };
         let chunks: Vec<u64> = run.parts.iter().map(|part| part.chunk).collect();
-        tracing::warn!(coding = %run.coding, ?chunks, restored = ?run.restored, why, "work on a stripe abandoned");
+        // No warning: a healthy cluster gets here when a chunk is deleted or a policy changes, and tries again.
+        tracing::info!(coding = %run.coding, ?chunks, restored = ?run.restored, why, "work on a stripe abandoned");
         match run.restored {
             Some(index) => {
                 self.failures.fail(chunks[index], 0, now_ms);
