@@ -130,3 +130,50 @@ fn replicas_are_replaced_only_after_a_maintenance_and_then_the_datanode_can_be_f
     assert_ne!(datanode(&status, &victim)["node"], number);
     cluster.ok(&["fsck", "/"]);
 }
+
+#[test]
+fn the_trash_is_purged_only_for_a_datanode_that_can_then_be_forgotten() {
+    let cluster =
+        Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--dead-after", "2", "--trash", "7d"]);
+    let file = cluster.scratch("file");
+    make_file(&file, 300_000, 73);
+    cluster.ok(&["put", text(&file), "/removed"]);
+    cluster.ok(&["put", text(&file), "/live"]);
+    cluster.ok(&["rm", "/removed"]);
+    cluster.wait_for("both chunks are sealed", |status| status["open_chunks"] == 0);
+
+    cluster.kill("dn1");
+    cluster.wait_for("only the live file is missing", |status| status["repair"]["missing"] == 1);
+    let refusal = cluster.fails(&["node", "forget", "dn1"]);
+    assert!(refusal.contains("no other replica"), "{refusal}");
+    assert!(cluster.ok(&["trash", "ls"]).contains("/removed"));
+
+    cluster.ok(&["rm", "/live"]);
+    cluster.wait_for("no file is missing", |status| status["repair"]["missing"] == 0);
+    cluster.ok(&["node", "forget", "dn1"]);
+    assert!(!cluster.ok(&["trash", "ls"]).contains("/removed"));
+}
+
+#[test]
+fn the_lost_stripes_of_a_removed_file_keep_no_datanode_from_being_forgotten() {
+    let shape = ["--namenodes", "1", "--datanodes", "3", "--chunk-size", "1M", "--compact-after", "1"];
+    let cluster = Cluster::up(&[&shape[..], &["--dead-after", "2", "--trash", "7d"]].concat());
+    let file = cluster.scratch("file");
+    make_file(&file, 8 << 20, 74);
+    cluster.ok(&["mkdir", "/cold"]);
+    cluster.ok(&["policy", "set", "ec-2+1", "/cold"]);
+    cluster.ok(&["put", text(&file), "/cold/file"]);
+    cluster.wait_for("each datanode has one part of four stripes", |status| {
+        status["stripes"]["stripes"] == 4
+            && ["dn1", "dn2", "dn3"].iter().all(|host| datanode(status, host)["used"] == 4 << 20)
+    });
+
+    cluster.cluster_verb(&["kill", "dn2", "dn3"]);
+    cluster.wait_for("the file is lost", |status| {
+        ["dn2", "dn3"].iter().all(|host| datanode(status, host)["liveness"] == "dead")
+            && status["repair"]["missing"].as_u64() >= Some(4)
+    });
+    cluster.ok(&["rm", "/cold/file"]);
+    cluster.wait_for("no file is missing", |status| status["repair"]["missing"] == 0);
+    cluster.ok(&["node", "forget", "dn2", "dn3"]);
+}

@@ -45,7 +45,7 @@ pub use accounting::removed_files;
 pub use apply::{apply, apply_and_report, is_without_operation};
 pub use confinement::Confinement;
 pub use data::overwrite_mark::sessions as overwriting_sessions;
-pub use data::{aging, backlog, chunk_index, classes, fragments, live_pieces, stripe, tail};
+pub use data::{aging, backlog, chunk_index, classes, forgetting, fragments, live_pieces, stripe, tail};
 pub use feature_level::require_level;
 pub use namespace::open::unlinked;
 pub use namespace::resolve::path_of;

@@ -16,7 +16,7 @@ use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 use crate::accounting::migrate::migrate;
 use crate::accounting::{dir_usage, removed_files};
 use crate::confinement::{self, Confinement};
-use crate::data::{backlog, chunk, chunk_index, classes, compact, datanode, policy, stripe};
+use crate::data::{backlog, chunk, chunk_index, classes, compact, datanode, forgetting, policy, stripe};
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::open;
 use crate::sessions::session::{self, DedupResult};
@@ -173,7 +173,7 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
             snapshot::kept_refs::extend(batch)?;
             chunk_index::step(batch)
         }
-        Op::ForgetDatanode(request) if session == 0 => datanode::forget(batch, request),
+        Op::ForgetDatanode(request) if session == 0 => forgetting::forget(batch, request),
         _ if session == 0 => Err(ErrorCode::SessionExpired.because("this needs a session").into()),
         Op::ApplyDelegatedOps(request) => delegated_ops::series(batch, cred, session, request),
         _ => operation::operate(batch, cred, session, op),

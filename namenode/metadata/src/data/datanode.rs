@@ -3,24 +3,18 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{
-    AdminState, ChunkState, DatanodeForgotten, DatanodeRegistered, Event, EventKind, ForgetDatanode,
-    RegisterDatanode, SetDatanodeState, outcome,
+    AdminState, DatanodeRegistered, Event, EventKind, RegisterDatanode, SetDatanodeState, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
-use cairn_proto::store::{Chunk, Datanode, EventLog};
+use cairn_proto::store::{Datanode, EventLog};
 use cairn_proto::{ErrorCode, datanode_name, fs};
 
-use crate::backup_hold::Hold;
-use crate::data::classes;
 use crate::error::{ApplyResult, NOTHING};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{events, key, records, require_level};
+use crate::{events, key, records};
 
 /// Maximum length of a uuid, address, host or rack, in bytes.
 const MAX_LABEL: usize = 255;
-/// Maximum number of chunks out of whose records one command takes a datanode.
-const FORGOTTEN_AT_ONCE: usize = 1024;
 
 pub(crate) fn register(batch: &mut Batch, request: &RegisterDatanode) -> ApplyResult<outcome::Result> {
     let labels = [&request.uuid, &request.address, &request.host, &request.rack];
@@ -82,77 +76,6 @@ pub(crate) fn set_state(batch: &mut Batch, request: &SetDatanodeState) -> ApplyR
     record.until_ns = if request.state() == AdminState::Maintenance { request.until_ns } else { 0 };
     batch.set_record(Table::Datanode, &key::node(request.node), &record);
     Ok(NOTHING)
-}
-
-/// Takes a datanode out of the records of some chunks, and removes its own after the last. If it ever returns, it is a new
-/// datanode whose replicas are adopted where they are needed.
-pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, LEVEL_0_2)?;
-    let node = request.node;
-    let Some(record) = records::datanode(batch, node)? else {
-        return Err(ErrorCode::NotFound.because(format!("datanode {node}")).into());
-    };
-    let ids = records::seconds_between(batch, (Table::NodeChunk, node.into()), (0, 0), FORGOTTEN_AT_ONCE)?;
-    let hold = Hold::of(&batch.meta);
-    for &id in &ids {
-        let mut chunk = batch.chunk(id)?;
-        let has_writer =
-            batch.meta.feature_level >= LEVEL_0_3 && records::session(batch, chunk.session)?.is_some();
-        if let Some(detail) = objection(id, &chunk, hold.covers(id, &chunk, batch.now), has_writer, request) {
-            return Err(ErrorCode::NotPermitted.because(detail).into());
-        }
-        chunk.replicas.retain(|holder| *holder != node);
-        classes::prune(&mut chunk);
-        chunk.pending_deletion.retain(|holder| *holder != node);
-        batch.remove(Table::NodeChunk, &key::node_chunk(node, id));
-        batch.set_chunk(id, &chunk);
-    }
-    let end = ids.len() < FORGOTTEN_AT_ONCE;
-    if end {
-        batch.remove(Table::Datanode, &key::node(node));
-        batch.remove(Table::DatanodeUuid, record.uuid.as_bytes());
-        let event = Event {
-            kind: EventKind::DatanodeForgotten.into(),
-            node: node.into(),
-            name: datanode_name(&record.host, &record.address).to_owned(),
-            uid: request.uid,
-            ..Event::default()
-        };
-        events::record(batch, event)?;
-    }
-    Ok(outcome::Result::DatanodeForgotten(DatanodeForgotten { replicas: ids.len() as u64, end }))
-}
-
-/// Returns why a chunk has to keep a dead datanode in its record, if it has to. `is_held`: for a backup.
-fn objection(
-    id: u64,
-    chunk: &Chunk,
-    is_held: bool,
-    has_writer: bool,
-    request: &ForgetDatanode,
-) -> Option<String> {
-    if chunk.state() == ChunkState::Open {
-        return Some(format!("chunk {id} is still being written to it; try again in a minute"));
-    }
-    let is_gone = |node: &u32| *node == request.node || request.doubtful.binary_search(node).is_ok();
-    if has_writer && chunk.length > 0 && records::is_dead(chunk) && chunk.replicas.iter().all(is_gone) {
-        let session = chunk.session;
-        return Some(format!(
-            "session {session} may still commit bytes of chunk {id}, which has no other good replica; try again in some minutes, or end the session"
-        ));
-    }
-    ((is_held || !records::is_dead(chunk)) && chunk.replicas.iter().all(is_gone)).then(|| match chunk.stripe {
-        _ if is_held => format!("a backup of the metadata holds chunk {id}, which has no other good replica; try again when the hold has ended"),
-        _ if chunk.replicas.iter().any(|node| *node != request.node) => format!(
-            "chunk {id} has no other replica that is known to be good: its other datanodes are down, are still reporting, or have a \
-             corrupt replica of any chunk; start them, wait, or remove what `cairn fsck` names and empty the trash"
-        ),
-        Some(_) => format!("chunk {id} is not restored from its stripe yet; `cairn status` shows the repair"),
-        None => format!(
-            "chunk {id} has no other replica that is known to be good; wait for the repair, or remove the files and \
-             snapshots that `cairn fsck` names"
-        ),
-    })
 }
 
 fn state_name(state: AdminState) -> &'static str {

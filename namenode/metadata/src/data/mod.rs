@@ -9,6 +9,7 @@ pub(crate) mod commit;
 pub(crate) mod compact;
 pub(crate) mod datanode;
 pub(crate) mod extents;
+pub mod forgetting;
 pub mod fragments;
 pub mod live_pieces;
 pub(crate) mod overwrite_mark;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cairn_metadata::forgetting::{self, DryRun};
 use cairn_metadata::{records, settings};
 use cairn_planner::Node;
 use cairn_planner::what_if::{self, Absence, Objection, WhatIf, WritePolicy};
@@ -107,14 +108,35 @@ pub async fn forget(
     let doubtful = || shared.with(None, |leader, _| doubtful_with(leader, node)).ok_or_else(not_leading)?;
 
     // The trash gives up nothing for a request that is refused anyway. The datanodes may change while it does.
-    doubtful()?;
-    trash::give_up_on(shared, node).await;
+    let trial = ForgetDatanode { node, doubtful: doubtful()?, uid };
+    let lost = shared.with(None, |leader, _| trash::lost_with(leader, node)).ok_or_else(not_leading)?;
+    if !lost.is_empty() {
+        check_after_purge(shared, &trial, &lost).await?;
+        trash::give_up(shared, &lost).await;
+    }
 
     let op = mutation::Op::ForgetDatanode(ForgetDatanode { node, doubtful: doubtful()?, uid });
     match (shared.propose)(own(op)).await?.result {
         Some(outcome::Result::DatanodeForgotten(step)) => Ok(step),
         Some(outcome::Result::Error(error)) => Err(error.into()),
         _ => Err(ErrorCode::Io.because("unexpected outcome of forgetting a datanode")),
+    }
+}
+
+/// Fails if a datanode could not be forgotten even after the trash has given up the chunks `purged`.
+async fn check_after_purge(
+    shared: &Arc<Shared>,
+    request: &ForgetDatanode,
+    purged: &BTreeSet<u64>,
+) -> Result<(), Error> {
+    let (mut from, now_ns) = (0, shared.clock.now_ns());
+    loop {
+        match shared.read(|view| forgetting::dry_run(view, request, purged, from, now_ns))? {
+            DryRun::Refused(detail) => return Err(ErrorCode::NotPermitted.because(detail)),
+            DryRun::GoesOn(next) => from = next,
+            DryRun::Passed => return Ok(()),
+        }
+        tokio::task::yield_now().await;
     }
 }
 
@@ -136,6 +158,9 @@ fn doubtful_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
             return Ok(registry.datanodes.keys().filter(|id| !is_sound(id)).copied().collect());
         }
         AdminState::Maintenance => "it is expected back; end its maintenance with `cairn node recommission`",
+        _ if state.liveness == Liveness::Unknown => {
+            "the new leader still waits for its report; try again when `cairn status` shows it as dead"
+        }
         _ => "it is not dead; decommission it, stop it, and wait until `cairn status` shows it as dead",
     };
     Err(ErrorCode::NotPermitted.because(refusal))

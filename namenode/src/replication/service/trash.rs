@@ -1,9 +1,10 @@
 //! Connects the leader's work on the trash with the datanodes: what lacks room, and what keeps one of them from going.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_planner::repair_queue::Problem;
+use cairn_planner::repair_queue::{Problem, RepairQueue};
 use cairn_planner::trash::shortage::Wave;
 use cairn_planner::{Node, Nodes};
 use cairn_proto::fs::Liveness;
@@ -46,7 +47,7 @@ impl ReplicationManager {
     pub fn next_wave(&self) -> Option<Wave> {
         self.0.with(None, |leader, now_ms| {
             if holds_up_only_the_trash(leader) {
-                note_obstacles(leader, now_ms, cannot_leave);
+                note_obstacles(leader, now_ms, |_, problem, nodes| cannot_leave(problem, nodes));
             }
 
             let (nodes, reclaim) = (&leader.replicas.registry.nodes, &mut leader.space.reclaim);
@@ -71,31 +72,36 @@ fn cannot_leave(problem: &Problem, nodes: &Nodes) -> bool {
     problem.actions.obstacle.is_some() && problem.chunk.replicas.iter().any(leaves)
 }
 
-/// Has the trash give up its chunks with a certain problem. Returns them.
-fn note_obstacles(
-    leader: &mut LeaderState,
-    now_ms: u64,
-    is_meant: impl Fn(&Problem, &Nodes) -> bool,
-) -> Vec<u64> {
-    let LeaderState { replicas, repair, space, .. } = leader;
-    let mut noted = Vec::new();
-    for (id, problem) in repair.queue.ids(0).filter_map(|id| Some((id, repair.queue.get(id)?))) {
-        if problem.actions.is_quiet && is_meant(problem, &replicas.registry.nodes) {
-            space.reclaim.shortage.note_obstacle(id, &problem.chunk, now_ms);
-            noted.push(id);
-        }
-    }
-    noted
+/// Returns the chunks whose problem concerns only the trash.
+fn quiet_problems(queue: &RepairQueue) -> impl Iterator<Item = (u64, &Problem)> {
+    queue.ids(0).filter_map(|id| Some((id, queue.get(id)?))).filter(|(_, problem)| problem.actions.is_quiet)
 }
 
-/// Has the trash give up what is lost with a dead datanode, and waits a while for that: no restore could bring it back.
-pub(super) async fn give_up_on(shared: &Arc<Shared>, node: u32) {
-    let is_lost = |Problem { chunk, actions }: &Problem, _: &Nodes| {
+/// Has the trash give up its chunks with a certain problem.
+fn note_obstacles(leader: &mut LeaderState, now_ms: u64, is_meant: impl Fn(u64, &Problem, &Nodes) -> bool) {
+    let LeaderState { replicas, repair, space, .. } = leader;
+    for (id, problem) in quiet_problems(&repair.queue) {
+        if is_meant(id, problem, &replicas.registry.nodes) {
+            space.reclaim.shortage.note_obstacle(id, &problem.chunk, now_ms);
+        }
+    }
+}
+
+/// Returns the chunks of the trash that are lost with a dead datanode: no restore could bring them back.
+pub(super) fn lost_with(leader: &LeaderState, node: u32) -> BTreeSet<u64> {
+    let is_lost = |Problem { chunk, actions }: &Problem| {
         let can_be_restored = actions.restore && actions.obstacle.is_none();
-        chunk.replicas.contains(&node) && actions.survivors == 0 && !can_be_restored
+        // Lost parity is no problem of its own, so its stripe is found by the lost data.
+        let concerns_node =
+            chunk.replicas.contains(&node) || chunk.others.iter().any(|part| part.good == [node]);
+        concerns_node && actions.survivors == 0 && !can_be_restored
     };
-    let lost =
-        shared.with(None, |leader, now_ms| note_obstacles(leader, now_ms, is_lost)).unwrap_or_default();
+    quiet_problems(&leader.repair.queue).filter(|(_, problem)| is_lost(problem)).map(|(id, _)| id).collect()
+}
+
+/// Has the trash give up lost chunks, and waits a while for that.
+pub(super) async fn give_up(shared: &Arc<Shared>, lost: &BTreeSet<u64>) {
+    shared.with(None, |leader, now_ms| note_obstacles(leader, now_ms, |id, _, _| lost.contains(&id)));
 
     for _ in 0..POLLS {
         let is_left = shared
