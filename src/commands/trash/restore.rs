@@ -59,7 +59,7 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
             client.report.failed(refusal(restore.aim(), error, args.parents));
         }
     }
-    report_doubtful(&client, &Vec::from_iter(doubtful.into_iter().map(|item| item.path)));
+    report_doubtful(&client, &args, &Vec::from_iter(doubtful.into_iter().map(|item| item.path)));
     Ok(())
 }
 
@@ -118,6 +118,7 @@ impl Restoring<'_> {
         self.restore_removals(&trash::by_process(self.item.path.as_bytes(), wanted)).await?;
         report_doubtful(
             self.client,
+            self.args,
             &Vec::from_iter(doubtful.iter().map(|removal| ClusterPath::new(&removal.path))),
         );
 
@@ -201,14 +202,17 @@ impl Restoring<'_> {
 }
 
 /// Fails for new files that stay in the trash. Only the user knows whether their removal was a mistake.
-fn report_doubtful(client: &Client, paths: &[ClusterPath]) {
+fn report_doubtful(client: &Client, args: &Restore, paths: &[ClusterPath]) {
     for path in paths.iter().take(MAX_REPORTED) {
         client.report.note(format!("left out: {path}"));
     }
     if !paths.is_empty() {
+        // The path of `--to` may be a directory by now, so that the same command would restore into it.
+        let repetition =
+            if args.to.is_none() { ", or repeat the command with --merge --include-new" } else { "" };
         client.report.failed(format!(
             "{} not restored: other processes have removed these new files, and an old journal would damage a database; if you \
-             need them, name them, or repeat the command with --merge --include-new",
+             need them, name them{repetition}",
             output::entries(paths.len() as u64)
         ));
     }
@@ -226,8 +230,8 @@ fn refuse_merge(client: &Client, removals: &[Removal], aim: &ClusterPath) {
     }
 
     client.report.failed(format!(
-        "{aim}: not restored: the directory exists, and programs may have removed some of this on purpose; name what you \
-         want by paths or a pattern, or give --merge for all, or --to"
+        "{aim}: not restored: the directory exists, and an old journal would damage a database in it; restore to another \
+         place with --to, name what you want, or give --merge for all"
     ));
 }
 
