@@ -116,6 +116,7 @@ fn a_tree_ages_into_stripes_under_a_writer_while_datanodes_and_the_leader_are_ki
     cluster.ok(&["put", text(&tree), "/data"]);
     wait_for_replicas(&cluster, &paths_in_cluster(&tree), &["ssd"; 3]);
     assert!(cluster.fails(&["setrep", "4", "/data/tree/large"]).contains("has a second tier"));
+    assert!(cluster.ok(&["fsck", "--files", "/data"]).contains("aging: policy=3x@ssd,30d:ec-2+1@hdd"));
 
     let leader = cluster.leader();
     set_age("2s");

@@ -18,9 +18,13 @@ use crate::commands::status_text::{counted, liveness_name, present};
 
 /// Formats the name, size and policy of a file, with the state of its `worst` chunk if that is already known.
 pub fn file_line(path: &ClusterPath, attr: &Metadata, worst: Option<State>) -> String {
-    let policy = match Protection::from_numbers(attr.replication, attr.coding) {
-        coded @ Protection::Coded(_) => format!("erasure-coded: policy={coded}"),
-        _ => format!("replicated: replication={}", attr.replication),
+    let policy = attr.storage_policy();
+    let stored = match policy.tier.protection {
+        _ if policy.aging.is_some() => format!("aging: policy={policy}"),
+        Protection::Coded(_) => format!("erasure-coded: policy={policy}"),
+        Protection::Default | Protection::Replicas(_) => {
+            format!("replicated: replication={}", attr.replication)
+        }
     };
     let state = match worst {
         Some(State::Fine | State::Over) => ": OK",
@@ -28,7 +32,7 @@ pub fn file_line(path: &ClusterPath, attr: &Metadata, worst: Option<State>) -> S
         Some(State::Missing | State::Corrupt | State::Unknown) => ": DAMAGED",
         None => "",
     };
-    format!("{} {} bytes, {policy}{state}\n", output::path(path), attr.size)
+    format!("{} {} bytes, {stored}{state}\n", output::path(path), attr.size)
 }
 
 /// Formats the ranges of a file that lie in a lost chunk.
