@@ -251,7 +251,8 @@ fn root_sets_up_units_and_a_refused_command_changes_nothing() {
     assert_eq!(hosts.read("h2", "/tmp/systemctl.log"), "", "nothing was stopped");
     hosts.fails("root@h2", "cairn init", "is of a cluster that exists");
     more_disks_are_added(&hosts);
-    assert_eq!(hosts.ok("root@h2", "find /var/lib/cairn /disk1 /disk2 ! -user cairn"), "");
+    // The datanode renames temporary files meanwhile, and a negated test would match those that have vanished.
+    assert_eq!(hosts.ok("root@h2", "find /var/lib/cairn /disk1 /disk2 -ignore_readdir_race -user root"), "");
 }
 
 #[test]
