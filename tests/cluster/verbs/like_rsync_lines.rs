@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rustix::io::Errno;
 
 use super::like_rsync::pattern;
 use super::random_trees::{described, pick, plant, seeds};
@@ -81,7 +82,18 @@ impl Line {
         let is_directory = |it: &String| root.join(it).symlink_metadata().is_ok_and(|it| it.is_dir());
         let has_directory = self.sources.iter().any(is_directory);
         let slash = if has_directory && ours.join(&self.to).is_dir() { "/" } else { "" };
-        options.chain(&self.sources).cloned().chain([format!("{}{slash}", self.to)]).collect()
+        // Otherwise rsync 3.5.0 waits forever for a hard-linked file that cannot replace a directory.
+        let recursion = self.has("--hard-links").then(|| "--no-inc-recursive".to_owned());
+        options
+            .chain(&recursion)
+            .chain(&self.sources)
+            .cloned()
+            .chain([format!("{}{slash}", self.to)])
+            .collect()
+    }
+
+    fn has(&self, flag: &str) -> bool {
+        self.options.iter().any(|it| it == flag)
     }
 }
 
@@ -133,6 +145,25 @@ fn described_fully(root: &Path) -> BTreeMap<String, String> {
     found
 }
 
+/// Returns the content and the modification time of each regular file.
+fn versions(root: &Path) -> BTreeMap<PathBuf, (Vec<u8>, i64)> {
+    let version = |path: PathBuf| {
+        let mtime = path.symlink_metadata().ok().filter(|it| it.is_file())?.mtime();
+        Some((path.clone(), (fs::read(path).unwrap(), mtime)))
+    };
+    described(root).into_keys().map(|name| root.join(name)).filter_map(version).collect()
+}
+
+/// rsync replaces a newer file with the same content, so that it inherits the default ACL. `sync` only sets its attributes.
+fn undo_inherited_acls(root: &Path, before: &BTreeMap<PathBuf, (Vec<u8>, i64)>) {
+    for (path, (content, mtime)) in versions(root) {
+        if before.get(&path).is_some_and(|(old, old_mtime)| *old == content && *old_mtime > mtime) {
+            let removed = rustix::fs::removexattr(&path, "system.posix_acl_access");
+            assert!(matches!(removed, Ok(()) | Err(Errno::NODATA)), "{path:?}: {removed:?}");
+        }
+    }
+}
+
 fn compare(cluster: &Cluster, seed: u64) {
     let random = &mut StdRng::seed_from_u64(seed);
     let (here, there) = (cluster.scratch(&seed.to_string()), format!("/{seed}"));
@@ -155,8 +186,11 @@ fn compare(cluster: &Cluster, seed: u64) {
     if *to == remote {
         cluster.ok(&["get", "-p", &there, text(&result)]);
     }
-    let arguments = line.for_rsync(&reference, &result);
+    let (arguments, before) = (line.for_rsync(&reference, &result), versions(&reference));
     let theirs = Command::new("rsync").args(arguments).current_dir(&reference).output().unwrap();
+    if !line.has("--acls") {
+        undo_inherited_acls(&reference, &before);
+    }
 
     let said = [&ours, &theirs].map(|it| String::from_utf8_lossy(&it.stderr));
     let case = format!("seed {seed}: {line:?} from {from} to {to}\n{said:#?}");
