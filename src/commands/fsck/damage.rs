@@ -13,6 +13,8 @@ pub enum State {
     Fine,
     /// More than wanted.
     Over,
+    /// Enough only as far as the leader knows: a datanode that it depends on is silent.
+    Unconfirmed,
     /// Fewer than wanted, or its stripe survives too few failures.
     Under,
     /// No replica on a datanode that is not dead, and too few other parts of its stripe.
@@ -34,6 +36,7 @@ impl State {
         match self {
             State::Fine => "OK",
             State::Over => "OVER-REPLICATED",
+            State::Unconfirmed => "UNCONFIRMED",
             State::Under => "UNDER-REPLICATED",
             State::Missing => "MISSING",
             State::Corrupt => "CORRUPT",
@@ -167,7 +170,7 @@ impl Tally {
         self.bad_replicas += bad(chunk) as u64;
         self.minimally += u64::from(!classify(chunk).is_lost());
         match classify(chunk) {
-            State::Fine => {}
+            State::Fine | State::Unconfirmed => {}
             State::Over => self.over += 1,
             State::Under => self.under += 1,
             State::Missing => self.missing += 1,

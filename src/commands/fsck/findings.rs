@@ -113,11 +113,14 @@ impl Findings {
             self.tally.chunk(chunk);
             self.tally.misplaced +=
                 u64::from(classify(chunk) == State::Fine && self.topology.is_misplaced(chunk));
-
-            let own = chunk.replicas.iter().map(|replica| &replica.node);
-            let holders = own.chain(chunk.others.iter().flat_map(|part| &part.holders));
-            self.silent_holders.extend(holders.filter(|node| self.silent.contains(node)));
+            self.silent_holders.extend(holders(chunk).filter(|node| self.silent.contains(node)));
         }
+    }
+
+    /// Returns the state to print for a chunk. It is not called OK while one of its datanodes is silent.
+    pub fn state_of(&self, chunk: &ChunkInfo) -> State {
+        let is_in_doubt = !chunk.is_removed && holders(chunk).any(|node| self.silent.contains(node));
+        classify(chunk).max(if is_in_doubt { State::Unconfirmed } else { State::Fine })
     }
 
     /// Adds problems.
@@ -146,6 +149,12 @@ impl Findings {
     }
 }
 
+/// Returns the datanodes of a chunk, and of the other parts of its stripe.
+fn holders(chunk: &ChunkInfo) -> impl Iterator<Item = &u32> {
+    let own = chunk.replicas.iter().map(|replica| &replica.node);
+    own.chain(chunk.others.iter().flat_map(|part| &part.holders))
+}
+
 #[cfg(test)]
 mod tests {
     use cairn_engine::fs::ReplicaInfo;
@@ -163,17 +172,16 @@ mod tests {
 
             let replicas = vec![ReplicaInfo { node: holder, ..Default::default() }];
             let state = ChunkState::Sealed.into();
-            findings.count(&ChunkInfo { chunk: 1, state, replication: 1, replicas, ..Default::default() });
-            findings.verdict()
+            let chunk = ChunkInfo { chunk: 1, state, replication: 1, replicas, ..Default::default() };
+            findings.count(&chunk);
+            (findings.verdict(), findings.state_of(&chunk))
         };
+        let (degraded, healthy) =
+            ((CheckResult::Degraded, State::Unconfirmed), (CheckResult::Healthy, State::Fine));
 
-        assert_eq!(verdict(Liveness::Suspect, 0, 1), CheckResult::Degraded);
-        assert_eq!(
-            verdict(Liveness::Unknown, 7, 1),
-            CheckResult::Degraded,
-            "it was dead before the failover"
-        );
-        assert_eq!(verdict(Liveness::Unknown, 0, 1), CheckResult::Healthy, "only the leader is new");
-        assert_eq!(verdict(Liveness::Suspect, 0, 2), CheckResult::Healthy, "it has none of these chunks");
+        assert_eq!(verdict(Liveness::Suspect, 0, 1), degraded);
+        assert_eq!(verdict(Liveness::Unknown, 7, 1), degraded, "it was dead before the failover");
+        assert_eq!(verdict(Liveness::Unknown, 0, 1), healthy, "only the leader is new");
+        assert_eq!(verdict(Liveness::Suspect, 0, 2), healthy, "it has none of these chunks");
     }
 }

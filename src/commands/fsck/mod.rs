@@ -51,7 +51,7 @@ pub struct Fsck {
     /// With the racks of these datanodes
     #[arg(long)]
     racks: bool,
-    /// Print JSON
+    /// Print the summary and the damaged files as JSON, without the lists above
     #[arg(long)]
     json: bool,
 }
@@ -284,7 +284,7 @@ impl Check {
             findings.add(problems.map(|what| Found { find: Find::Record, chunk: 0, node: 0, what }));
             for extent in &page.extents {
                 let chunk = chunks.get(&extent.chunk);
-                let state = chunk.map_or(State::Unknown, |chunk| damage::classify(chunk));
+                let state = chunk.map_or(State::Unknown, |chunk| findings.state_of(chunk));
                 worst = worst.max(state);
                 if state.is_lost() {
                     damage.add(extent, state);

@@ -28,6 +28,7 @@ pub fn file_line(path: &ClusterPath, attr: &Metadata, worst: Option<State>) -> S
     };
     let state = match worst {
         Some(State::Fine | State::Over) => ": OK",
+        Some(State::Unconfirmed) => ": UNCONFIRMED",
         Some(State::Under) => ": UNDER-REPLICATED",
         Some(State::Missing | State::Corrupt | State::Unknown) => ": DAMAGED",
         None => "",
