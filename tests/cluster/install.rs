@@ -252,7 +252,9 @@ fn root_sets_up_units_and_a_refused_command_changes_nothing() {
     hosts.fails("root@h2", "cairn init", "is of a cluster that exists");
     more_disks_are_added(&hosts);
     // The datanode renames temporary files meanwhile, and a negated test would match those that have vanished.
-    assert_eq!(hosts.ok("root@h2", "find /var/lib/cairn /disk1 /disk2 -ignore_readdir_race -user root"), "");
+    let owners =
+        "find /var/lib/cairn /disk1 /disk2 -ignore_readdir_race -uid +0 -printf '%u\\n' -o -user root -print";
+    assert_eq!(hosts.ok("root@h2", &format!("{owners} | sort -u")), "cairn\n");
 }
 
 #[test]
