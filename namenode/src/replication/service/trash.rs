@@ -47,7 +47,7 @@ impl ReplicationManager {
     pub fn next_wave(&self) -> Option<Wave> {
         self.0.with(None, |leader, now_ms| {
             if holds_up_only_the_trash(leader) {
-                note_obstacles(leader, now_ms, |_, problem, nodes| cannot_leave(problem, nodes));
+                note_what_cannot_leave(leader, now_ms);
             }
 
             let (nodes, reclaim) = (&leader.replicas.registry.nodes, &mut leader.space.reclaim);
@@ -77,11 +77,11 @@ fn quiet_problems(queue: &RepairQueue) -> impl Iterator<Item = (u64, &Problem)> 
     queue.ids(0).filter_map(|id| Some((id, queue.get(id)?))).filter(|(_, problem)| problem.actions.is_quiet)
 }
 
-/// Has the trash give up its chunks with a certain problem.
-fn note_obstacles(leader: &mut LeaderState, now_ms: u64, is_meant: impl Fn(u64, &Problem, &Nodes) -> bool) {
+/// Has the trash give up its chunks that keep a datanode from leaving.
+fn note_what_cannot_leave(leader: &mut LeaderState, now_ms: u64) {
     let LeaderState { replicas, repair, space, .. } = leader;
     for (id, problem) in quiet_problems(&repair.queue) {
-        if is_meant(id, problem, &replicas.registry.nodes) {
+        if cannot_leave(problem, &replicas.registry.nodes) {
             space.reclaim.shortage.note_obstacle(id, &problem.chunk, now_ms);
         }
     }
@@ -101,7 +101,14 @@ pub(super) fn lost_with(leader: &LeaderState, node: u32) -> BTreeSet<u64> {
 
 /// Has the trash give up lost chunks, and waits a while for that.
 pub(super) async fn give_up(shared: &Arc<Shared>, lost: &BTreeSet<u64>) {
-    shared.with(None, |leader, now_ms| note_obstacles(leader, now_ms, |id, _, _| lost.contains(&id)));
+    shared.with(None, |leader, now_ms| {
+        for &id in lost {
+            // A file may have been restored since the chunk was found.
+            if let Some(problem) = leader.repair.queue.get(id).filter(|problem| problem.actions.is_quiet) {
+                leader.space.reclaim.shortage.note_obstacle(id, &problem.chunk, now_ms);
+            }
+        }
+    });
 
     for _ in 0..POLLS {
         let is_left = shared
