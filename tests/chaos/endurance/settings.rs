@@ -26,6 +26,8 @@ pub struct Settings {
     /// Size of all files when the cluster is filled.
     pub live_bytes: u64,
     pub seed: u64,
+    /// Without kills, every process grows as old as the run, so that a slow leak shows.
+    pub has_kills: bool,
     /// Where the cluster stores its data.
     pub directory: PathBuf,
     /// Where each run creates a directory for its results.
@@ -49,6 +51,7 @@ impl Settings {
             duration: Duration::from_secs(seconds),
             live_bytes,
             seed: from_environment("CAIRN_CHAOS_SEED").unwrap_or_else(|| rand::rng().random::<u32>().into()),
+            has_kills: from_environment("CAIRN_ENDURANCE_KILLS") != Some(0),
             directory: directory_from("CAIRN_ENDURANCE_DIRECTORY")?,
             output: directory_from("CAIRN_ENDURANCE_OUTPUT")?,
         })

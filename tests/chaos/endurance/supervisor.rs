@@ -45,7 +45,8 @@ impl<'a> Supervisor<'a> {
         progress: Arc<Progress>,
     ) -> Supervisor<'a> {
         let monitor = Monitor::new(Arc::clone(&progress), settings.sample_interval());
-        let kills = Kills::NextAt(Instant::now() + settings.kill_interval());
+        let first_kill = Instant::now() + settings.kill_interval();
+        let kills = if settings.has_kills { Kills::NextAt(first_kill) } else { Kills::Over };
         Supervisor { settings, output, nemesis, progress, monitor, kills }
     }
 
