@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_engine::fs::{ChunkInfo, ChunkState, DatanodeInfo, Liveness};
+use cairn_engine::fs::{AdminState, ChunkInfo, ChunkState, DatanodeInfo, Liveness};
 use cairn_ops::health::was_dead;
 use cairn_proto::coding::Coding;
 use cairn_proto::redundancy::Topology;
@@ -68,7 +68,9 @@ fn is_parity(chunk: &ChunkInfo) -> bool {
 
 /// Whether a datanode does not report, although the leader has not declared it dead.
 fn is_silent(node: &DatanodeInfo) -> bool {
-    node.liveness() == Liveness::Suspect || was_dead(node)
+    // No death is recorded during a maintenance, so a new leader cannot tell whether the datanode runs.
+    let may_be_stopped = node.liveness() == Liveness::Unknown && node.admin() == AdminState::Maintenance;
+    node.liveness() == Liveness::Suspect || was_dead(node) || may_be_stopped
 }
 
 /// All results of a check.
@@ -183,5 +185,17 @@ mod tests {
         assert_eq!(verdict(Liveness::Unknown, 7, 1), degraded, "it was dead before the failover");
         assert_eq!(verdict(Liveness::Unknown, 0, 1), healthy, "only the leader is new");
         assert_eq!(verdict(Liveness::Suspect, 0, 2), healthy, "it has none of these chunks");
+    }
+
+    #[test]
+    fn a_datanode_in_maintenance_is_silent_until_a_new_leader_has_heard_of_it() {
+        let node = |liveness: Liveness| DatanodeInfo {
+            liveness: liveness.into(),
+            admin: AdminState::Maintenance.into(),
+            ..Default::default()
+        };
+
+        assert!(is_silent(&node(Liveness::Unknown)));
+        assert!(!is_silent(&node(Liveness::Live)));
     }
 }
