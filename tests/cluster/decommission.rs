@@ -155,7 +155,30 @@ fn the_trash_is_purged_only_for_a_datanode_that_can_then_be_forgotten() {
 }
 
 #[test]
-fn the_lost_stripes_of_a_removed_file_keep_no_datanode_from_being_forgotten() {
+fn a_removed_file_is_not_purged_while_another_of_its_datanodes_may_return() {
+    let shape = ["--namenodes", "1", "--datanodes", "2", "--replication", "2"];
+    let cluster = Cluster::up(&[&shape[..], &["--dead-after", "2", "--trash", "7d"]].concat());
+    let (file, back) = (cluster.scratch("file"), cluster.scratch("back"));
+    make_file(&file, 300_000, 75);
+    cluster.ok(&["put", text(&file), "/file"]);
+    cluster.wait_for("the chunk is sealed", |status| status["open_chunks"] == 0);
+
+    cluster.cluster_verb(&["kill", "dn1", "dn2"]);
+    cluster.wait_for("the file is missing", |status| status["repair"]["missing"] == 1);
+    cluster.ok(&["rm", "/file"]);
+    cluster.wait_for("only the trash has it", |status| status["repair"]["missing"] == 0);
+    let refusal = cluster.fails(&["node", "forget", "dn2"]);
+    assert!(refusal.contains("its other datanodes are down"), "{refusal}");
+
+    cluster.start("dn1");
+    cluster.wait_for("dn1 is back", |status| datanode(status, "dn1")["liveness"] == "live");
+    cluster.ok(&["trash", "restore", "/file"]);
+    cluster.ok(&["get", "/file", text(&back)]);
+    assert!(std::fs::read(&back).unwrap() == std::fs::read(&file).unwrap());
+}
+
+#[test]
+fn the_lost_stripes_of_a_removed_file_are_purged_once_their_dead_datanodes_are_decommissioned() {
     let shape = ["--namenodes", "1", "--datanodes", "3", "--chunk-size", "1M", "--compact-after", "1"];
     let cluster = Cluster::up(&[&shape[..], &["--dead-after", "2", "--trash", "7d"]].concat());
     let file = cluster.scratch("file");
@@ -175,5 +198,9 @@ fn the_lost_stripes_of_a_removed_file_keep_no_datanode_from_being_forgotten() {
     });
     cluster.ok(&["rm", "/cold/file"]);
     cluster.wait_for("no file is missing", |status| status["repair"]["missing"] == 0);
+    assert!(cluster.fails(&["node", "forget", "dn2"]).contains("start its other datanodes"));
+    assert!(cluster.ok(&["trash", "ls"]).contains("/cold/file"));
+
+    cluster.ok(&["node", "decommission", "--force", "dn2", "dn3"]);
     cluster.ok(&["node", "forget", "dn2", "dn3"]);
 }

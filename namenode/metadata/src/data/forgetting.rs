@@ -140,13 +140,13 @@ impl<'a> Conditions<'a> {
             )
         } else if chunk.stripe.is_some() {
             format!(
-                "chunk {id} is not restored from its stripe; wait for the repair, or remove the files and snapshots that \
-                 `cairn fsck` names"
+                "chunk {id} is not restored from its stripe; start its other datanodes, wait for the repair, or remove the \
+                 files and snapshots that `cairn fsck` names and empty the trash"
             )
         } else {
             format!(
                 "chunk {id} has no other replica that is known to be good; wait for the repair, or remove the files and \
-                 snapshots that `cairn fsck` names"
+                 snapshots that `cairn fsck` names, and end the programs that have them open"
             )
         };
         Ok(Some(detail))

@@ -87,14 +87,21 @@ fn note_what_cannot_leave(leader: &mut LeaderState, now_ms: u64) {
     }
 }
 
-/// Returns the chunks of the trash that are lost with a dead datanode: no restore could bring them back.
+/// Returns the chunks of the trash that are lost with a dead datanode: neither a restore nor the return of another datanode
+/// could bring them back.
 pub(super) fn lost_with(leader: &LeaderState, node: u32) -> BTreeSet<u64> {
+    let nodes = &leader.replicas.registry.nodes;
+    let may_return = |id: &u32| {
+        *id != node && nodes.get(id).is_some_and(|other| !other.is_present() && !other.is_leaving())
+    };
+
     let is_lost = |Problem { chunk, actions }: &Problem| {
         let can_be_restored = actions.restore && actions.obstacle.is_none();
         // Lost parity is no problem of its own, so its stripe is found by the lost data.
         let concerns_node =
             chunk.replicas.contains(&node) || chunk.others.iter().any(|part| part.good == [node]);
-        concerns_node && actions.survivors == 0 && !can_be_restored
+        let mut holders = chunk.replicas.iter().chain(chunk.others.iter().flat_map(|part| &part.good));
+        concerns_node && actions.survivors == 0 && !can_be_restored && !holders.any(may_return)
     };
     quiet_problems(&leader.repair.queue).filter(|(_, problem)| is_lost(problem)).map(|(id, _)| id).collect()
 }
