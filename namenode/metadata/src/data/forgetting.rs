@@ -82,11 +82,13 @@ pub fn dry_run(
 
     for &id in &ids {
         let Some(mut chunk) = records::chunk(view, id)? else { continue };
+
+        // The wait for a chunk's writer begins with the purge, so it must not prevent the purge.
         if purged.contains(&id) {
-            chunk = Chunk { live_bytes: 0, kept_bytes: 0, dead_since_ns: now_ns, ..chunk };
+            chunk = Chunk { live_bytes: 0, kept_bytes: 0, dead_since_ns: now_ns, session: 0, ..chunk };
         }
         if chunk.stripe.iter().flat_map(|stripe| &stripe.chunks).any(|part| purged.contains(part)) {
-            chunk = Chunk { stripe: None, dead_since_ns: now_ns, ..chunk };
+            chunk = Chunk { stripe: None, dead_since_ns: now_ns, session: 0, ..chunk };
         }
 
         if let Some(detail) = conditions.objection(view, id, &chunk)? {
@@ -136,12 +138,13 @@ impl<'a> Conditions<'a> {
         } else if chunk.replicas.iter().any(|holder| holder != node) {
             format!(
                 "chunk {id} has no other replica that is known to be good: its other datanodes are down, are still reporting, or have a \
-                 corrupt replica of any chunk; start them, wait, or remove what `cairn fsck` names and empty the trash"
+                 corrupt replica of any chunk; start them or wait; if they are gone for good, decommission them and remove what \
+                 `cairn fsck` names"
             )
         } else if chunk.stripe.is_some() {
             format!(
-                "chunk {id} is not restored from its stripe; start its other datanodes, wait for the repair, or remove the \
-                 files and snapshots that `cairn fsck` names and empty the trash"
+                "chunk {id} is not restored from its stripe; start its other datanodes or wait for the repair; if they are \
+                 gone for good, decommission them and remove the files and snapshots that `cairn fsck` names"
             )
         } else {
             format!(

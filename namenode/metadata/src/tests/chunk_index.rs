@@ -5,6 +5,7 @@ use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::store::Meta;
 
 use super::*;
+use crate::forgetting::{DryRun, dry_run};
 use crate::store::Table;
 use crate::{chunk_index, records};
 
@@ -94,6 +95,23 @@ fn the_last_holder_of_bytes_that_may_still_be_committed_is_not_forgotten() {
     let end = cairn_proto::fs::ExpireSession { session: cluster.session, ..Default::default() };
     cluster.leader(Op::ExpireSession(end)).unwrap();
     cluster.leader(forget).unwrap();
+}
+
+#[test]
+fn a_writer_that_still_runs_does_not_prevent_the_purge_for_a_forgotten_datanode() {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(FEATURE_LEVEL);
+    let inode = cluster.create("/f").unwrap().inode;
+    let chunk = cluster.allocate();
+    cluster.commit(inode, vec![Extent { file_offset: 0, chunk, chunk_offset: 0, length: 7 }]).unwrap();
+    cluster.run(Op::Seal(cairn_proto::fs::SealChunk { chunk, length: 7 })).unwrap();
+
+    let view = cluster.store.snapshot().unwrap();
+    let request = ForgetDatanode { node: 1, doubtful: vec![1, 2, 3], uid: None };
+    let check = |purged: &[u64]| dry_run(&*view, &request, &purged.iter().copied().collect(), 0, 1).unwrap();
+
+    assert!(matches!(check(&[]), DryRun::Refused(_)));
+    assert_eq!(check(&[chunk]), DryRun::GoesOn(chunk + 1));
 }
 
 #[test]
