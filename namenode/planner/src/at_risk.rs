@@ -18,8 +18,7 @@ pub fn needed_nodes(chunk: &ChunkView, nodes: &Nodes) -> BTreeSet<u32> {
     if !is_needed || is_unknown || survives_without(None) != Some(0) {
         return BTreeSet::new();
     }
-    let holders = chunk.replicas.iter().chain(chunk.others.iter().flat_map(|part| &part.good));
-    holders.copied().filter(|node| survives_without(Some(*node)).is_none()).collect()
+    chunk.holders().filter(|node| survives_without(Some(*node)).is_none()).collect()
 }
 
 #[cfg(test)]

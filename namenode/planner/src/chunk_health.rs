@@ -123,6 +123,11 @@ impl ChunkView {
         Redundancy::of(self.wanted, &holders, stripe)
     }
 
+    /// Lists the datanodes of the chunk, and those with a good replica of another part of its stripe.
+    pub fn holders(&self) -> impl Iterator<Item = u32> {
+        self.replicas.iter().chain(self.others.iter().flat_map(|part| &part.good)).copied()
+    }
+
     /// Returns the coding of the chunk's stripe, if its other parts are known.
     pub(super) fn coding(&self) -> Option<Coding> {
         Coding::from_number(self.stripe.as_ref()?.coding).filter(|_| !self.others.is_empty())

@@ -91,8 +91,8 @@ fn note_what_cannot_leave(leader: &mut LeaderState, now_ms: u64) {
 /// could bring them back.
 pub(super) fn lost_with(leader: &LeaderState, node: u32) -> BTreeSet<u64> {
     let nodes = &leader.replicas.registry.nodes;
-    let may_return = |id: &u32| {
-        *id != node && nodes.get(id).is_some_and(|other| !other.is_present() && !other.is_leaving())
+    let may_return = |id: u32| {
+        id != node && nodes.get(&id).is_some_and(|other| !other.is_present() && !other.is_leaving())
     };
 
     let is_lost = |Problem { chunk, actions }: &Problem| {
@@ -100,8 +100,7 @@ pub(super) fn lost_with(leader: &LeaderState, node: u32) -> BTreeSet<u64> {
         // Lost parity is no problem of its own, so its stripe is found by the lost data.
         let concerns_node =
             chunk.replicas.contains(&node) || chunk.others.iter().any(|part| part.good == [node]);
-        let mut holders = chunk.replicas.iter().chain(chunk.others.iter().flat_map(|part| &part.good));
-        concerns_node && actions.survivors == 0 && !can_be_restored && !holders.any(may_return)
+        concerns_node && actions.survivors == 0 && !can_be_restored && !chunk.holders().any(may_return)
     };
     quiet_problems(&leader.repair.queue).filter(|(_, problem)| is_lost(problem)).map(|(id, _)| id).collect()
 }
