@@ -97,14 +97,20 @@ fn the_last_holder_of_bytes_that_may_still_be_committed_is_not_forgotten() {
     cluster.leader(forget).unwrap();
 }
 
-#[test]
-fn a_writer_that_still_runs_does_not_prevent_the_purge_for_a_forgotten_datanode() {
-    let mut cluster = TestCluster::new();
-    cluster.upgrade(FEATURE_LEVEL);
+/// Returns the only chunk of a new file.
+fn write_sealed_file(cluster: &mut TestCluster) -> u64 {
     let inode = cluster.create("/f").unwrap().inode;
     let chunk = cluster.allocate();
     cluster.commit(inode, vec![Extent { file_offset: 0, chunk, chunk_offset: 0, length: 7 }]).unwrap();
     cluster.run(Op::Seal(cairn_proto::fs::SealChunk { chunk, length: 7 })).unwrap();
+    chunk
+}
+
+#[test]
+fn a_writer_that_still_runs_does_not_prevent_the_purge_for_a_forgotten_datanode() {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(FEATURE_LEVEL);
+    let chunk = write_sealed_file(&mut cluster);
 
     let view = cluster.store.snapshot().unwrap();
     let request = ForgetDatanode { node: 1, doubtful: vec![1, 2, 3], uid: None };
@@ -118,10 +124,7 @@ fn a_writer_that_still_runs_does_not_prevent_the_purge_for_a_forgotten_datanode(
 fn a_refusal_to_forget_tells_doubtful_replicas_from_none() {
     let mut cluster = TestCluster::new();
     cluster.upgrade(FEATURE_LEVEL);
-    let inode = cluster.create("/f").unwrap().inode;
-    let chunk = cluster.allocate();
-    cluster.commit(inode, vec![Extent { file_offset: 0, chunk, chunk_offset: 0, length: 7 }]).unwrap();
-    cluster.run(Op::Seal(cairn_proto::fs::SealChunk { chunk, length: 7 })).unwrap();
+    write_sealed_file(&mut cluster);
     let mut forget = |node, doubtful| {
         cluster.leader(Op::ForgetDatanode(ForgetDatanode { node, doubtful, uid: None })).map(drop)
     };
