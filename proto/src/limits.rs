@@ -101,7 +101,9 @@ pub const DIRECTORY_GID: u32 = u32::MAX;
 /// Level of the commands that a namenode supports beyond those of the first release. A client sends such a
 /// command only if the cluster has that level. Each release has one level, which all its additions share;
 /// `docs/upgrading.md` has the table.
-pub const FEATURE_LEVEL: u32 = LEVEL_0_5;
+pub const FEATURE_LEVEL: u32 = LEVEL_0_6;
+/// Feature level of version 0.6.0.
+pub const LEVEL_0_6: u32 = 14;
 /// Feature level of version 0.5.0.
 pub const LEVEL_0_5: u32 = 13;
 /// Feature level of version 0.4.0.

@@ -13,7 +13,7 @@ use crate::rolling::under_load;
 use crate::support::{Cluster, all_reachable, digests, make_tree, text};
 
 /// Format version of a namenode's directory after the upgrade is finalized.
-pub const DIRECTORY_VERSION: u64 = 10;
+pub const DIRECTORY_VERSION: u64 = 11;
 
 const DATANODES: [&str; 4] = ["dn1", "dn2", "dn3", "dn4"];
 
