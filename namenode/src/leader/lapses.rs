@@ -131,6 +131,10 @@ impl Lapses {
     /// Returns the needs that it meets; `None`: the client is back.
     pub fn start_revoking(&mut self, command: &mut RevokeState) -> Option<Vec<Need>> {
         let lapse = self.lapses.get_mut(&command.session)?;
+        // The client notices that, too: it then takes its commit records for applied.
+        command.begins_lapse = lapse.stage == Stage::Recovering;
+        lapse.is_revoking |= command.begins_lapse;
+
         for &need in &lapse.needs {
             match need {
                 Need::Delegation(inode) => command.delegations.push(inode),

@@ -7,19 +7,19 @@ use cairn_proto::acl::DEFAULT;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     ApplyDelegatedOps, CommitMode, CommitRecord, CreateFile, Cred, DelegatedOp, DelegatedOpsOutcome,
-    FileCommit, FileKind, Link, Mkdir, Mknod, NodeRef, RecoveredFile, RemoveXattr, Rename, ReturnDelegations,
-    Rmdir, SetAttr, SetXattr, Symlink, Unlink, file_commit, outcome,
+    FileCommit, FileKind, Lateness, Link, Mkdir, Mknod, NodeRef, Outcome, RecoveredFile, RemoveXattr,
+    ReturnDelegations, Rmdir, SetAttr, SetXattr, Symlink, Unlink, file_commit, outcome,
 };
 use cairn_proto::limits::{COMMIT_RECORDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_5, MAX_DELEGATED_OPS};
 use cairn_proto::store::Session;
 use prost::Message;
 
 use crate::accounting::portion;
-use crate::apply::operation;
-use crate::error::{ApplyResult, NOTHING};
+use crate::apply::{late_ops, late_ops_0_5, operation};
+use crate::error::{ApplyResult, NOTHING, refusal};
 use crate::namespace::resolve::node_ref;
 use crate::sessions::{delegation, revocation};
-use crate::store::{StoreError, Table};
+use crate::store::Table;
 use crate::txn::batch::Batch;
 use crate::txn::client_assigned::ClientAssigned;
 use crate::{confinement, key, records};
@@ -41,14 +41,15 @@ pub(crate) fn series(
     let uid = if batch.meta.feature_level >= LEVEL_0_3 { cred.uid } else { 0 };
 
     // First: the series itself changes the versions of its directories.
-    let has_revocations = record.revocations.as_ref().is_some_and(|revocations| revocations.count > 0);
     if record.may_regain {
-        let named: BTreeSet<u64> = request.ops.iter().flat_map(named_inodes).flatten().collect();
-        named.into_iter().try_for_each(|inode| revocation::regain(batch, session, inode))?;
+        let level = batch.meta.feature_level;
+        let unmarked = request.ops.iter().filter(|op| late_ops::lateness(level, op) == Lateness::None);
+        late_ops_0_5::regain(batch, session, unmarked)?;
     }
 
     batch.client_assigned = Some(ClientAssigned {
-        reserved: record.reserved,
+        session,
+        reserved: record.reserved.clone(),
         has_private_files,
         is_user: uid != 0,
         ..ClientAssigned::default()
@@ -56,25 +57,10 @@ pub(crate) fn series(
     if let Some(confinement) = &mut batch.confinement {
         confinement.include_delegations_of(session);
     }
-    let mut outcomes = Vec::with_capacity(request.ops.len());
-    for delegated_op in &request.ops {
-        if let Some(client_assigned) = &mut batch.client_assigned {
-            (client_assigned.time_ns, client_assigned.inode, client_assigned.held) =
-                (delegated_op.time_ns, delegated_op.inode, false);
-            client_assigned.quota = 0;
-        }
-        let outcome = operation::attempt(batch, |batch| {
-            if has_revocations {
-                spare_later_work(batch, session, delegated_op)?;
-            }
-            perform(batch, cred, session, delegated_op)
-        })?;
-        if has_revocations && matches!(outcome.result, Some(outcome::Result::Error(_))) {
-            bar_directories(batch, session, delegated_op)?;
-        }
-        outcomes.push(outcome);
-    }
+    let outcomes = in_order(batch, &Sender { cred, session, record: &record }, &request.ops);
     let client_assigned = batch.client_assigned.take().unwrap_or_default();
+    let outcomes = outcomes?;
+
     let mut record = batch.session(session)?;
     (record.reserved, record.delegated_uid) = (client_assigned.reserved, uid);
     if batch.meta.feature_level >= COMMIT_RECORDS {
@@ -88,69 +74,61 @@ pub(crate) fn series(
     Ok(outcome::Result::DelegatedOps(DelegatedOpsOutcome { outcomes, must_return: client_assigned.limited }))
 }
 
-fn op_of(delegated_op: &DelegatedOp) -> Option<&Op> {
+/// Whose series it is.
+pub(super) struct Sender<'a> {
+    pub cred: &'a Cred,
+    pub session: u64,
+    /// As it was before the series.
+    pub record: &'a Session,
+}
+
+/// Attempts the operations, up to the first late change that is refused. Returns an outcome for each.
+fn in_order(batch: &mut Batch, sender: &Sender, ops: &[DelegatedOp]) -> ApplyResult<Vec<Outcome>> {
+    let mut outcomes = Vec::with_capacity(ops.len());
+    for (index, delegated_op) in (0..).zip(ops) {
+        let lateness = late_ops::lateness(batch.meta.feature_level, delegated_op);
+        if let Some(client_assigned) = &mut batch.client_assigned {
+            // Programs such as `make` tell the order of changes from their times.
+            let time_ns = if lateness == Lateness::None { delegated_op.time_ns } else { batch.date + index };
+            (client_assigned.time_ns, client_assigned.inode, client_assigned.held) =
+                (time_ns, delegated_op.inode, false);
+            client_assigned.quota = 0;
+        }
+
+        let outcome = attempt(batch, sender, delegated_op)?;
+        let ends_series = late_ops::ends_series(lateness, &outcome)?;
+        outcomes.push(outcome);
+        if ends_series {
+            outcomes
+                .resize(ops.len(), refusal(ErrorCode::Interrupted.because("an earlier change is refused")));
+            break;
+        }
+    }
+    Ok(outcomes)
+}
+
+fn attempt(batch: &mut Batch, sender: &Sender, delegated_op: &DelegatedOp) -> ApplyResult<Outcome> {
+    let Sender { cred, session, record } = *sender;
+    let lateness = late_ops::lateness(batch.meta.feature_level, delegated_op);
+    let has_revocations = record.revocations.as_ref().is_some_and(|revocations| revocations.count > 0);
+    let has_rules_0_5 = has_revocations && lateness == Lateness::None;
+
+    let outcome = operation::attempt(batch, |batch| {
+        if has_rules_0_5 {
+            late_ops_0_5::spare_later_work(batch, session, delegated_op)?;
+        }
+        late_ops::admit(batch, sender, delegated_op)?;
+        if lateness == Lateness::Check { Ok(NOTHING) } else { perform(batch, cred, session, delegated_op) }
+    })?;
+
+    if has_rules_0_5 && matches!(outcome.result, Some(outcome::Result::Error(_))) {
+        late_ops_0_5::bar_directories(batch, session, delegated_op)?;
+    }
+    Ok(outcome)
+}
+
+pub(super) fn op_of(delegated_op: &DelegatedOp) -> Option<&Op> {
     delegated_op.mutation.as_ref()?.op.as_ref()
-}
-
-/// Returns the directories whose entries an operation changes, or the inode whose attributes it does.
-fn named_inodes(delegated_op: &DelegatedOp) -> [Option<u64>; 2] {
-    let number = |at: &Option<NodeRef>| at.as_ref().map(|at| at.inode);
-    match op_of(delegated_op) {
-        Some(
-            Op::Create(CreateFile { at, .. })
-            | Op::Mkdir(Mkdir { at, .. })
-            | Op::Mknod(Mknod { at, .. })
-            | Op::Symlink(Symlink { at, .. })
-            | Op::Unlink(Unlink { at, .. })
-            | Op::Rmdir(Rmdir { at, .. })
-            | Op::Link(Link { at, .. })
-            | Op::SetAttr(SetAttr { at, .. })
-            | Op::SetXattr(SetXattr { at, .. })
-            | Op::RemoveXattr(RemoveXattr { at, .. }),
-        ) => [number(at), None],
-        Some(Op::Rename(request)) => [number(&request.from), number(&request.to)],
-        _ => [None, None],
-    }
-}
-
-/// As [`revocation::spare_later_work`], for the inode that an operation removes or replaces, or whose permissions or extended
-/// attributes it changes.
-fn spare_later_work(batch: &Batch, session: u64, delegated_op: &DelegatedOp) -> ApplyResult<()> {
-    let by_name = |at: &NodeRef| match records::dentry(batch, at.inode, &at.path)? {
-        Some(entry) => revocation::spare_later_work(batch, session, at.inode, entry.inode),
-        None => Ok(()),
-    };
-    let by_number = |at: &NodeRef| {
-        let inode = batch.inode(at.inode)?;
-        let directory = if inode.kind() == FileKind::Directory { at.inode } else { inode.parent };
-        revocation::spare_later_work(batch, session, directory, at.inode)
-    };
-
-    match op_of(delegated_op) {
-        Some(Op::Unlink(Unlink { at: Some(at), .. }) | Op::Rename(Rename { to: Some(at), .. })) => {
-            by_name(at)
-        }
-        Some(Op::SetAttr(SetAttr { at: Some(at), mode, uid, gid, .. }))
-            if mode.or(*uid).or(*gid).is_some() =>
-        {
-            by_number(at)
-        }
-        Some(
-            Op::SetXattr(SetXattr { at: Some(at), .. }) | Op::RemoveXattr(RemoveXattr { at: Some(at), .. }),
-        ) => by_number(at),
-        _ => Ok(()),
-    }
-}
-
-/// Bars the directories in which later operations may rest on one that was refused.
-fn bar_directories(batch: &mut Batch, session: u64, refused: &DelegatedOp) -> Result<(), StoreError> {
-    // The removal of the old name may follow a link.
-    let linked = match op_of(refused) {
-        Some(Op::Link(Link { from: Some(from), .. })) => records::inode(batch, from.inode)?,
-        _ => None,
-    };
-    let mut directories = named_inodes(refused).into_iter().flatten().chain(linked.map(|file| file.parent));
-    directories.try_for_each(|directory| revocation::bar(batch, session, directory))
 }
 
 /// Applies the commits of a silent session, as the datanodes have them on record, unless they were applied before. Returns
@@ -192,7 +170,7 @@ pub(crate) fn recover(
 }
 
 /// Returns the files that an operation commits or truncates.
-fn written_files(delegated_op: &DelegatedOp) -> Vec<u64> {
+pub(super) fn written_files(delegated_op: &DelegatedOp) -> Vec<u64> {
     let number = |file: &FileCommit| match file.target {
         Some(file_commit::Target::Inode(inode)) => Some(inode),
         _ => None,

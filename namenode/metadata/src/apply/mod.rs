@@ -2,6 +2,8 @@
 
 mod acts;
 mod delegated_ops;
+mod late_ops;
+mod late_ops_0_5;
 mod operation;
 mod transaction;
 

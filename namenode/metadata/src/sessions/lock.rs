@@ -95,7 +95,19 @@ pub(crate) fn set(batch: &mut Batch, session: u64, request: &SetLock) -> ApplyRe
         keep(batch, request.inode, other, ranges.len(), &[])?;
     }
     keep(batch, request.inode, holder, own.len(), &left)?;
+    if range.mode() != LockMode::Unlocked {
+        note_locker(batch, request.inode, &inode);
+    }
     Ok(granted(request.inode, &inode))
+}
+
+/// The holder of a lock relies on what it reads, so a lapsed session must not change the file afterwards.
+fn note_locker(batch: &mut Batch, id: u64, file: &Inode) {
+    let mut locked = file.clone();
+    batch.note_author(&mut locked);
+    if locked.last_change != file.last_change {
+        batch.without_copy_on_write(|batch| batch.set_inode(id, &locked));
+    }
 }
 
 /// Takes the holder out of `held` that loses its lock to the new one.

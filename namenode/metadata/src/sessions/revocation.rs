@@ -3,21 +3,21 @@
 //! The session goes on with the rest. Its client has made commands that rest on what it has lost, and sends them when it is
 //! back. So each command says how many revocations its client knew, and is executed only if it knew all ([`admit`]).
 //!
-//! Most delegations are revoked for a reader. The session *regains* a directory that nobody has changed since, so that its
-//! unsent operations are applied after all, except those that would undo what others have done to its files.
+//! Most delegations are revoked for a reader. So the session *regains* a directory for its unsent operations, as far as
+//! `apply::late_ops` admits them. The lapse itself counts as a revocation of nothing: the client learns from it that they are late.
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     Command, FileKind, LockMode, Outcome, RecoveredFile, Revocations, RevokeState, outcome,
 };
-use cairn_proto::limits::LEVEL_0_5;
+use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6};
 use cairn_proto::store::{Inode, RevokedDelegation, Session};
 
 use crate::accounting::portion;
 use crate::data::chunk;
 use crate::error::{ApplyResult, NOTHING, refusal};
 use crate::namespace::open;
-use crate::sessions::{delegation, lock};
+use crate::sessions::lock;
 use crate::store::{StoreError, Table};
 use crate::txn::batch::Batch;
 use crate::{key, records};
@@ -64,10 +64,15 @@ pub(crate) fn revoke(
         revocations.reservations.push(places.quota);
     }
 
-    if has_taken {
-        revocations.count += 1;
-        revocations.is_acknowledged = false;
+    let has_lapsed = (request.begins_lapse || has_taken) && batch.meta.feature_level >= LEVEL_0_6;
+    // A lapse that the client does not know yet began earlier, perhaps below this feature level.
+    if has_lapsed && revocations.lapse == 0 && revocations.is_acknowledged {
+        batch.meta.lapses += 1;
+        revocations.lapse = batch.meta.lapses;
     }
+    revocations.count += u64::from(has_taken || has_lapsed);
+    // A lapse alone keeps no successor from going on.
+    revocations.is_acknowledged &= !has_taken;
     batch.set_record(Table::Session, &key::one(session), &record);
     Ok(NOTHING)
 }
@@ -87,52 +92,14 @@ fn take_delegation(batch: &mut Batch, session: u64, id: u64) -> Result<bool, Sto
     Ok(true)
 }
 
-fn revocation_of(directory: &Inode, session: u64) -> Option<RevokedDelegation> {
+/// Returns the record that a directory has of a delegation which was revoked from this session.
+pub(crate) fn revocation_of(directory: &Inode, session: u64) -> Option<RevokedDelegation> {
     directory.revoked.as_deref().copied().filter(|revoked| revoked.session == session)
 }
 
-/// Whether a directory takes no further operations of the session.
+/// Whether a directory takes no further operations of the session (`apply::late_ops_0_5`).
 pub(crate) fn is_barred(directory: &Inode, session: u64) -> bool {
     revocation_of(directory, session).is_some_and(|revoked| revoked.version == 0)
-}
-
-/// Delegates a revoked directory to its session again, if nobody has changed it or has it now.
-pub(crate) fn regain(batch: &mut Batch, session: u64, id: u64) -> Result<(), StoreError> {
-    let Some(mut inode) = records::inode(batch, id)? else { return Ok(()) };
-    let is_unchanged = revocation_of(&inode, session).is_some_and(|revoked| revoked.version == inode.version);
-    if is_unchanged && !delegation::is_held_by_other(batch, session, &inode)? {
-        inode.delegated_to = session;
-        batch.set_inode(id, &inode);
-    }
-    Ok(())
-}
-
-/// Refuses an operation from before the revocation of `directory` that would remove or change an inode which another client has
-/// changed since, or has locked.
-pub(crate) fn spare_later_work(batch: &Batch, session: u64, directory: u64, id: u64) -> ApplyResult<()> {
-    let revoked = records::inode(batch, directory)?.and_then(|directory| revocation_of(&directory, session));
-    let (Some(revoked), Some(inode)) = (revoked, records::inode(batch, id)?) else { return Ok(()) };
-
-    // The session's own operations have the earlier times at which it made them.
-    if inode.ctime_ns >= revoked.since_ns || lock::is_locked_by_other(batch, session, id)? {
-        return Err(ErrorCode::Busy
-            .because(format!("another client has changed or locked inode {id}"))
-            .into());
-    }
-    Ok(())
-}
-
-/// Has a delegated directory refuse the session's further operations, after one was refused. They would rest on it: a file
-/// that was to be moved away would be replaced.
-pub(crate) fn bar(batch: &mut Batch, session: u64, id: u64) -> Result<(), StoreError> {
-    let Some(mut inode) = records::inode(batch, id)? else { return Ok(()) };
-    let revoked = revocation_of(&inode, session);
-    if inode.delegated_to == session || revoked.is_some() {
-        let since_ns = revoked.map_or(i64::MAX, |revoked| revoked.since_ns);
-        inode.revoked = Some(Box::new(RevokedDelegation { session, version: 0, since_ns }));
-        batch.set_inode(id, &inode);
-    }
-    Ok(())
 }
 
 /// Whether a session has had revocations that its client may not know.
@@ -157,6 +124,13 @@ pub(crate) fn admit(batch: &mut Batch, command: &Command, mut session: Session) 
             return Some(Outcome { result: revocations.map(outcome::Result::Revocations) });
         }
         Some(known) if known == count && (session.revocations.is_none() || is_unacknowledged(&session)) => {}
+        Some(known) if known == count => {
+            if let Some(revocations) = session.revocations.as_mut().filter(|it| it.lapse != 0) {
+                revocations.lapse = 0;
+                batch.set_record(Table::Session, &key::one(command.session), &session);
+            }
+            return None;
+        }
         _ => return None,
     }
 

@@ -20,6 +20,7 @@ use crate::removed_names::Site;
 use crate::store::{Found, StoreError, Table, Txn, View, Visit, scan_changed};
 use crate::txn::client_assigned::ClientAssigned;
 use crate::txn::coverage_cache::CoverageCache;
+use crate::txn::last_change;
 use crate::txn::usage_deltas::UsageDeltas;
 use crate::{key, records, time};
 
@@ -280,6 +281,19 @@ impl<'a> Batch<'a> {
         inode.ctime_ns =
             if self.client_assigned.is_some() { self.stamp().max(inode.ctime_ns) } else { self.date };
         inode.version += 1;
+        self.note_author(inode);
+    }
+
+    /// Records that the running command changes or locks an inode, for sessions that have lapsed.
+    pub fn note_author(&self, inode: &mut Inode) {
+        if self.meta.lapses == 0 {
+            return;
+        }
+
+        // The leader applies the commit records of a session in its name.
+        let session = self.client_assigned.as_ref().map(|series| series.session).or(self.caller_session);
+        let last = inode.last_change.unwrap_or_default();
+        inode.last_change = Some(last_change::after(last, session.unwrap_or(0), self.meta.lapses));
     }
 
     /// Returns the number for a new inode.

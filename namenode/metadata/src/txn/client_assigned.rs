@@ -10,6 +10,8 @@ use crate::error::ApplyResult;
 /// Values that the client assigned to the current delegated operation, and results of the whole series.
 #[derive(Debug, Default)]
 pub(crate) struct ClientAssigned {
+    /// The session whose operations these are.
+    pub session: u64,
     pub time_ns: i64,
     pub inode: u64,
     pub reserved: Vec<InodeRange>,

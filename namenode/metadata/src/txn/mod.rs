@@ -6,4 +6,5 @@
 pub(crate) mod batch;
 pub(crate) mod client_assigned;
 pub(crate) mod coverage_cache;
+pub(crate) mod last_change;
 pub(crate) mod usage_deltas;
