@@ -3,7 +3,7 @@
 //! The kernel reports that the thread waiting for a request got a signal, but neither which one nor whether
 //! the program handles it. A wait for a lock ends at once. Any other request is aborted only if its program is being
 //! killed, which `/proc` shows; a thread that is not visible there gets [`UNKNOWN_CALLER_LEASES`] first. The operation of an
-//! aborted request continues, so nothing is left half done.
+//! aborted request continues, so that no state is left half updated, but it makes no change that it has not made yet.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -243,18 +243,21 @@ impl Interrupts {
         told.get_or_insert_with(Instant::now).elapsed() >= 2 * INTERRUPT_TIMEOUT
     }
 
+    /// Fails if the request with this number is aborted. Its program has ended or got an error, and must not be surprised later.
+    pub(crate) fn check_awaited(&self, number: u64) -> Result<()> {
+        match self.requests.lock().abandoned.values().any(|request| request.number == number) {
+            true => Err(ErrorCode::Interrupted.because("the call was aborted")),
+            false => Ok(()),
+        }
+    }
+
     /// Cancels `work` if the request of the calling task is aborted: for a change that must not follow later ones.
     pub(crate) async fn unless_aborted<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let number = Request::current();
-        let is_aborted =
-            || self.requests.lock().abandoned.values().any(|request| Some(request.number) == number);
-
         let mut work = std::pin::pin!(work);
         loop {
             let aborted = self.aborted.notified();
-            if is_aborted() {
-                return Err(ErrorCode::Interrupted.into());
-            }
+            number.map_or(Ok(()), |number| self.check_awaited(number))?;
             tokio::select! {
                 biased;
                 done = &mut work => return done,

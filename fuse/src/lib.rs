@@ -11,6 +11,7 @@ mod atime;
 mod attr;
 mod attr_override;
 mod bind_mounts;
+mod blocked_users;
 mod credentials;
 mod device;
 mod directory;

@@ -6,21 +6,24 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_engine::Cluster;
-use cairn_engine::write_back::{Call, Cause, Loss, Scope, UNKNOWN_FILES, Verdict, verdict};
+use cairn_engine::write_back::{Call, Cause, Loss, LossObserver, Scope, UNKNOWN_FILES, Verdict, verdict};
 use cairn_proto::fs::NodeRef;
 use cairn_proto::{Error, ErrorCode, Result};
 
+use crate::blocked_users::REMEDY;
 use crate::credentials::{Caller, ROOT};
 use crate::handles::{DirectoryHandle, FileHandle};
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::{Event, RootLock};
 use crate::mount_state::{MountState, child, node};
 use crate::programs::Program;
-use crate::succession::entries::{LOSS, LossEntry};
+use crate::succession::entries::{BLOCKED_USER, LOSS, LossEntry};
 use crate::succession::ledger::Ledger;
 
 /// The extended attribute that a user sets to accept the loss of a file, or, on the mount point, all losses.
 pub(crate) const ACCEPT_LOSS: &str = "user.cairn.accept_loss";
+/// The same, for users who may not write the mount point: the kernel lets only writers set an attribute in `user.`.
+pub(crate) const ACCEPT_LOSS_AS_ANYBODY: &str = "system.cairn.accept_loss";
 /// The extended attribute that is `1` while the mount has a loss, and otherwise `0`. It is not stored.
 pub(crate) const HAS_LOSSES: &str = "system.cairn.has_losses";
 /// Time for which a refusal waits: the kernel reports the last close of a file after `close` has returned.
@@ -28,14 +31,31 @@ const RELEASE_WAIT: Duration = Duration::from_millis(100);
 
 /// Has the client keep its losses, and the ledger a copy of them.
 pub(crate) fn keep_in_ledger(cluster: &Cluster, ledger: &Arc<Ledger>) {
-    let ledger = Arc::clone(ledger);
-    cluster.keep_losses(move |inode, loss| match loss.cloned() {
-        Some(Loss { cause, error, scope }) => {
-            let scope = Scope::clone(&scope);
-            ledger.put([LOSS, inode, 0], &LossEntry { cause: cause.into(), error: error.into(), scope })
-        }
-        None => ledger.remove([LOSS, inode, 0]),
-    });
+    cluster.keep_losses(LedgerCopy(Arc::clone(ledger)));
+}
+
+struct LedgerCopy(Arc<Ledger>);
+
+impl LossObserver for LedgerCopy {
+    fn loss_changed(&self, inode: u64, loss: Option<&Loss>) {
+        let Some(Loss { cause, error, scope }) = loss.cloned() else {
+            return self.0.remove([LOSS, inode, 0]);
+        };
+        let scope = Scope::clone(&scope);
+        self.0.put([LOSS, inode, 0], &LossEntry { cause: cause.into(), error: error.into(), scope });
+    }
+
+    fn user_blocked(&self, user: u32) {
+        self.0.put([BLOCKED_USER, user.into(), 0], &true);
+        tracing::error!(
+            user,
+            "user blocked: changes were lost in an outage, and further ones fail with EIO; {REMEDY}"
+        );
+    }
+
+    fn user_unblocked(&self, user: u32) {
+        self.0.remove([BLOCKED_USER, user.into(), 0]);
+    }
 }
 
 /// Returns the error for what a predecessor has lost.
@@ -273,13 +293,39 @@ impl MountState {
         self.accept_loss(caller, attr.inode).await
     }
 
+    /// Executes the setting of [`ACCEPT_LOSS_AS_ANYBODY`], for which the kernel has checked no permission.
+    pub(crate) async fn accept_loss_as_anybody(&self, caller: Caller, inode: u64) -> Result<()> {
+        if inode != self.device.root() {
+            return Err(ErrorCode::NotPermitted.because(format!(
+                "{ACCEPT_LOSS_AS_ANYBODY} is for the mount point; set {ACCEPT_LOSS} on a file"
+            )));
+        }
+        self.accept_loss_at_root(caller).await
+    }
+
+    /// Unblocks the caller. Root and the mount's owner also accept the losses of all files.
+    async fn accept_loss_at_root(&self, caller: Caller) -> Result<()> {
+        let was_blocked = self.unblock(caller);
+        if caller.uid == nix::unistd::geteuid().as_raw() || caller.is_root() {
+            self.end_losses(caller, self.device.root()).await
+        } else if was_blocked {
+            Ok(())
+        } else {
+            Err(ErrorCode::NotPermitted.because("only the mount's owner can accept all losses"))
+        }
+    }
+
     /// Lets programs use what is left of a file, or of all files if `inode` is the root. Fails if one is still open.
     pub(crate) async fn accept_loss(&self, caller: Caller, inode: u64) -> Result<()> {
         self.require(caller, inode, libc::W_OK).await?;
-        let is_root = inode == self.device.root();
-        if is_root && caller.uid != nix::unistd::geteuid().as_raw() && !caller.is_root() {
-            return Err(ErrorCode::NotPermitted.because("only the mount's owner can accept all losses"));
+        match inode == self.device.root() {
+            true => self.accept_loss_at_root(caller).await,
+            false => self.end_losses(caller, inode).await,
         }
+    }
+
+    async fn end_losses(&self, caller: Caller, inode: u64) -> Result<()> {
+        let is_root = inode == self.device.root();
         let (mut ended, mut result) = (Vec::new(), Ok(()));
         for inode in if is_root { self.cluster.inodes_with_losses() } else { vec![inode] } {
             // One wait for releases is enough for all files.

@@ -148,11 +148,11 @@ impl MountState {
         mount
             .cluster
             .on_revoked(move |locks| weak.upgrade().iter().for_each(|mount| mount.locks_revoked(locks)));
-        // A request may wait through an expiry after its own check.
+        // A request may wait through an outage after its own check.
         let weak = Arc::downgrade(&mount);
-        mount
-            .cluster
-            .fence_changes(move || weak.upgrade().map_or(Ok(()), |mount| mount.check_fence_of_request()));
+        mount.cluster.fence_changes(move |request| {
+            weak.upgrade().map_or(Ok(()), |mount| mount.check_fence_of_request(request))
+        });
         mount
     }
 

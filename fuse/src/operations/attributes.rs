@@ -27,7 +27,7 @@ const APPLY_DELAY: Duration = Duration::from_millis(50);
 const READ_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Change {
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         Change { unprivileged: false, ..*self } == Change::default()
     }
 

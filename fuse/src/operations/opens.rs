@@ -147,6 +147,11 @@ impl MountState {
         // Open the file, and check the caller.
         let asked = Instant::now();
         let file = self.cluster.open_handle(inode).await?;
+        if wanted.writable {
+            // Here, because a refusal at the close would lose the writes.
+            self.cluster.wait_for_late_changes().await?;
+            self.check_unblocked(caller)?;
+        }
         // After the descriptor exists, which notices later losses itself.
         let ended = match self.check_loss(inode, wanted.call()).await {
             Err(_) if self.options.ganesha && !wanted.writable && !wanted.truncate => {

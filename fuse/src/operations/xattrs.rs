@@ -43,7 +43,8 @@ impl MountState {
             return Err(ErrorCode::NoAttribute.into());
         }
         if name == HAS_LOSSES {
-            return Ok(if self.cluster.has_losses() { "1" } else { "0" }.into());
+            let has_losses = self.cluster.has_losses() || !self.cluster.blocked_users().is_empty();
+            return Ok(if has_losses { "1" } else { "0" }.into());
         }
         if name == CONTENT_VERSION {
             let attr = self.cluster.stat(&ROOT, node(inode), false).await?;

@@ -20,7 +20,7 @@ use crate::device::request::{Change, Header, Lock, OP_NAMES, Operation};
 use crate::interrupts::{RequestKind, Signal};
 use crate::kernel_cache::ALL;
 use crate::locks::LockOwner;
-use crate::losses::ACCEPT_LOSS;
+use crate::losses::{ACCEPT_LOSS, ACCEPT_LOSS_AS_ANYBODY};
 use crate::mount_state::MountState;
 use crate::operations::locks::LockRequest;
 use crate::operations::locks::fence::{Origin, Requester};
@@ -105,6 +105,14 @@ fn changed_handle(operation: &Operation) -> Option<u64> {
     }
 }
 
+/// Whether an operation is a part of writing to an open file. An empty change of attributes precedes an unprivileged write.
+fn is_write(operation: &Operation) -> bool {
+    match operation {
+        Operation::SetAttr { change, .. } => change.is_empty(),
+        _ => changed_handle(operation).is_some(),
+    }
+}
+
 fn adds_name(operation: &Operation) -> bool {
     use Operation::*;
     matches!(operation, Create { .. } | Mkdir { .. } | Mknod { .. } | Symlink { .. } | Link { .. })
@@ -120,13 +128,16 @@ fn finishes_change(operation: &Operation) -> bool {
     }
 }
 
-/// Refuses a change while the mounted directory is in the trash, or its program relies on a lost lock.
+/// Refuses a change while the mounted directory is in the trash, its user is blocked, or its program relies on a lost lock.
 async fn check_change(mount: &MountState, caller: Caller, operation: &Operation) -> Result<(), Error> {
     match operation {
         // An append must have its turn before it waits.
         Operation::Write { .. } => Ok(()),
-        Operation::SetXattr { name, .. } if name == ACCEPT_LOSS => Ok(()),
+        Operation::SetXattr { name, .. } if name == ACCEPT_LOSS || name == ACCEPT_LOSS_AS_ANYBODY => Ok(()),
         _ if is_unrepeatable(operation) => {
+            if !is_write(operation) {
+                mount.check_unblocked(caller)?;
+            }
             mount.check_root().await?;
             mount.check_fence(Origin::Call(caller)).await
         }
@@ -177,7 +188,11 @@ pub(super) async fn execute(
         _ => None,
     };
     let is_call = !matches!(&operation, Operation::Write { write, .. } if write.from_cache);
-    let requester = Requester { caller: header.caller, handle: changed_handle(&operation) };
+    let requester = Requester {
+        caller: header.caller,
+        handle: changed_handle(&operation),
+        is_write: is_write(&operation),
+    };
     let _change = (is_call && is_unrepeatable(&operation))
         .then(|| mount.locks.fence.begin_change(header.number(), requester));
     let gap = gap_of_change(mount, header.node.inode(), &operation);
@@ -374,7 +389,8 @@ async fn reply(
         }
         SyncDir { handle } if inode == mount.device.root() => {
             let stored = Box::pin(mount.sync_root()).await;
-            done(stored.and(directory(handle)?.sync().await).and(mount.check_revoked_names(inode))?)
+            let synced = stored.and(directory(handle)?.sync().await);
+            done(synced.and(mount.check_revoked_names(inode)).and(mount.check_unblocked(caller))?)
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
         SyncDir { handle } => done(directory(handle)?.sync().await.and(mount.check_revoked_names(inode))?),
@@ -388,6 +404,9 @@ async fn reply(
             true => done(mount.accept_loss(caller, inode).await?),
             false => done(Box::pin(mount.accept_loss_at(caller, (node, &value))).await?),
         },
+        SetXattr { name, .. } if name == ACCEPT_LOSS_AS_ANYBODY => {
+            done(Box::pin(mount.accept_loss_as_anybody(caller, inode)).await?)
+        }
         SetXattr { flags, drops_setgid, name, value } => {
             done(mount.setxattr(caller, inode, name, value, flags, drops_setgid).await?)
         }

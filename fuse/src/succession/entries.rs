@@ -31,6 +31,8 @@ pub(crate) const LOSS: u64 = 12;
 pub(crate) const IN_DOUBT: u64 = 13;
 /// By node: the attributes of a directory or pipe that may be removed, while the kernel has it.
 pub(crate) const REMOVED: u64 = 14;
+/// By uid: a user who has lost changes in an outage.
+pub(crate) const BLOCKED_USER: u64 = 15;
 
 /// What was fixed when the kernel mounted.
 #[derive(Clone, PartialEq, Message)]

@@ -55,6 +55,7 @@ pub struct Inheritance {
     /// `None` also if the process has left in good order.
     log: Option<Arc<ReplayLog>>,
     losses: Vec<(Key, LossEntry)>,
+    blocked_users: Vec<(Key, bool)>,
     has_lost_names: bool,
     /// A replay before the last crash has left requests in doubt.
     is_in_doubt: bool,
@@ -146,6 +147,7 @@ impl Inheritance {
                 .is_lost
                 .then(|| loss.cause.map_or_else(|| lost("writes to a closed file"), Into::into)),
             losses: ledger.all(entries::LOSS)?,
+            blocked_users: ledger.all(entries::BLOCKED_USER)?,
             has_lost_names: only(ledger.all(entries::LOST_NAMES)?).unwrap_or_default(),
             is_in_doubt: left.is_none() && only(ledger.all(entries::IN_DOUBT)?).unwrap_or_default(),
             left,
@@ -251,6 +253,9 @@ impl Inheritance {
         for (key, entry) in &self.losses {
             let (error, scope) = (entry.error.clone().into(), entry.scope.clone().into());
             cluster.add_loss(key[1], Loss { cause: entry.cause(), error, scope });
+        }
+        for user in self.blocked_users.iter().filter_map(|(key, _)| u32::try_from(key[1]).ok()) {
+            cluster.block_user(user);
         }
         // Version 0.2.0 only marks the handles.
         for (_, file) in self.files.iter().filter(|(_, file)| file.is_unsynced || file.has_lost_writes) {

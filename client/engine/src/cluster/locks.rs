@@ -105,9 +105,10 @@ impl Cluster {
         }
     }
 
-    /// Has each change of a file or a name fail if `check` does. That is called once the change has its session, so after
-    /// [`Cluster::on_session_lost`] for all earlier ones. Only the first call of this function counts.
-    pub fn fence_changes(&self, check: impl Fn() -> Result<()> + Send + Sync + 'static) {
+    /// Has each change of a file or a name fail if `check` does, for the number of its request. That is called after the waits of
+    /// the change, so after [`Cluster::on_session_lost`] for all earlier sessions, and again whenever the change is sent.
+    /// Commits of acknowledged writes are exempt. Only the first call of this function counts.
+    pub fn fence_changes(&self, check: impl Fn(Option<u64>) -> Result<()> + Send + Sync + 'static) {
         let _ = self.client().channel.write_back().fence.set(Box::new(check));
     }
 

@@ -1,13 +1,15 @@
 //! The losses of a client whose programs cannot be told directly, as those of a mount ([`crate::write_back`]).
 
+use cairn_proto::Result;
+
 use crate::Cluster;
 use crate::delegation::BufferedFile;
-use crate::write_back::{Loss, Losses};
+use crate::write_back::{Loss, LossObserver, Losses};
 
 impl Cluster {
-    /// Keeps each loss with its inode from now on. `observer` gets every change before the replay log forgets what was lost,
-    /// and must not call this client. Only the first call counts.
-    pub fn keep_losses(&self, observer: impl Fn(u64, Option<&Loss>) + Send + Sync + 'static) {
+    /// Keeps each loss with its inode from now on. `observer` gets every change before the replay log forgets what was lost.
+    /// Only the first call counts.
+    pub fn keep_losses(&self, observer: impl LossObserver + 'static) {
         self.losses().observe(Box::new(observer));
     }
 
@@ -34,6 +36,26 @@ impl Cluster {
     /// Returns the inodes that have a loss.
     pub fn inodes_with_losses(&self) -> Vec<u64> {
         self.losses().inodes()
+    }
+
+    /// Returns the users who have lost changes in an outage, and must make no further ones.
+    pub fn blocked_users(&self) -> Vec<u32> {
+        self.losses().blocked_users()
+    }
+
+    /// Blocks a user whose loss only the caller knows of.
+    pub fn block_user(&self, user: u32) {
+        self.losses().block(user);
+    }
+
+    /// Lets a user make changes again.
+    pub fn unblock_user(&self, user: u32) {
+        self.losses().unblock(user);
+    }
+
+    /// Waits until it is known which changes from before the last lapse are lost.
+    pub async fn wait_for_late_changes(&self) -> Result<()> {
+        self.client.namespace.delegations.wait_for_late_ops().await
     }
 
     /// Returns the files and directories that would lose acknowledged changes if the client ended now. Some may be repeated.

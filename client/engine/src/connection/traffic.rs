@@ -34,7 +34,8 @@ pub(crate) fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
     USER.scope(current_user(), RequestId::current().scope(work))
 }
 
-fn current_user() -> Option<u32> {
+/// Returns the user of [`for_user`].
+pub(crate) fn current_user() -> Option<u32> {
     USER.try_with(|user| *user).ok().flatten()
 }
 

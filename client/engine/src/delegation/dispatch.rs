@@ -17,6 +17,7 @@ use super::user_rights::{UserRights, set_owner};
 use super::{Delegations, Namespace};
 use crate::connection::session::Session;
 use crate::metadata_cache::inode_table::Source;
+use crate::write_back::{Request, request};
 
 /// What a mutation does if a delegation has to be returned before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -114,8 +115,7 @@ impl Namespace {
             // After a timeout, it may be applied all the same, and move the end of a file.
             let revocations = self.delegations.lock().revocations;
             let done = self
-                .channel
-                .mutate_in(&session, cred, sent)
+                .send_after_late_ops(&session, cred, sent, effects.scope)
                 .await
                 .inspect_err(|_| self.start_file_returns(&effects.inodes))?;
             self.apply_update(&Sent { session, revocations }, &effects.update, &done).await;
@@ -127,6 +127,26 @@ impl Namespace {
                 }
                 _ => done,
             });
+        }
+    }
+
+    /// Sends a mutation. One that waits through an outage follows the late operations: their loss may block its user.
+    async fn send_after_late_ops(
+        &self,
+        session: &Arc<Session>,
+        cred: &fs::Cred,
+        op: mutation::Op,
+        scope: Scope,
+    ) -> Result<outcome::Result> {
+        loop {
+            // Before the check: a lapse that it misses then keeps the mutation from being executed.
+            let seq = session.next_seq();
+            if scope != Scope::Bookkeeping && self.delegations.has_late_ops() {
+                drop(seq);
+                self.delegations.wait_for_late_ops().await?;
+            } else if let Some(done) = self.channel.mutate_once(seq, cred, op.clone()).await? {
+                return Ok(done);
+            }
         }
     }
 
@@ -203,6 +223,9 @@ impl Namespace {
                 && let Some(moved) = delegations.replaces(ask)
             {
                 self.commit_before_rename(moved).await?;
+            }
+            if request::is_refusable(op) {
+                self.channel.write_back().check_fence(Request::current())?;
             }
             let done = match self.apply_locally(op) {
                 Ok(done) => Ok(Some(done)),

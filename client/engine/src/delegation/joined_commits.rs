@@ -28,7 +28,7 @@ pub(super) fn join<'a>(ops: impl Iterator<Item = &'a DelegatedOp>) -> (Vec<Deleg
 fn try_append(op: &mut DelegatedOp, next: &DelegatedOp) -> bool {
     let Some(kind) = next.mutation.as_ref().and_then(plain_commit) else { return false };
     if op.mutation.as_ref().and_then(plain_commit) != Some(kind)
-        || op.needs_delegation != next.needs_delegation
+        || (op.needs_delegation, op.lateness, op.lapse) != (next.needs_delegation, next.lateness, next.lapse)
     {
         return false;
     }

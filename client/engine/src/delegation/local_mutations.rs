@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_proto::acl::{DEFAULT, is_list};
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation, outcome};
-use cairn_proto::inode_rules::SETGID;
+use cairn_proto::inode_rules::{SETGID, new_mtime};
 use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, XATTR_OPS};
 use cairn_proto::{Result, fs};
 
@@ -144,17 +144,9 @@ impl Namespace {
             let quota = state.tree.quota_of(inode);
             self.delegations.take_names(quota, 0)?;
         }
-        // Exact times, so that both sides set the same.
-        let mut ask = ask.clone();
-        if std::mem::take(&mut ask.atime_now) {
-            ask.atime_ns.get_or_insert(now);
-        }
-        if std::mem::take(&mut ask.mtime_now) {
-            ask.mtime_ns.get_or_insert(now);
-        }
-        let changed = state.tree.set_attr(inode, &ask, now);
+        let changed = state.tree.set_attr(inode, ask, now);
         if let Some((mtime_ns, file)) =
-            ask.mtime_ns.and_then(|time| Some((time, self.open_files.find(inode)?)))
+            new_mtime(ask, now).and_then(|time| Some((time, self.open_files.find(inode)?)))
         {
             file.set_mtime_of_writes(mtime_ns);
         }
@@ -162,7 +154,7 @@ impl Namespace {
         let truncated = truncates.then_some(inode);
         let changes_rights = ask.mode.or(ask.uid).or(ask.gid).is_some();
         let subjects = Vec::from_iter((truncates || changes_rights).then_some(inode));
-        state.push(now, truncated, mutation::Op::SetAttr(ask), subjects);
+        state.push(now, truncated, mutation::Op::SetAttr(ask.clone()), subjects);
         drop(state);
         Ok(outcome::Result::Attr(self.attr_with_writes(changed?)))
     }

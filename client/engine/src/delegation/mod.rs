@@ -11,7 +11,7 @@
 //! A delegated operation is on no disk until the namenode has acknowledged it: `fsync` waits for that, and so
 //! does any other client that accesses the directory. If this client dies before, and has no successor, the latest delegated
 //! operations are lost; each of them whole, and none but the latest. [`revocation`] has what happens to
-//! unsent changes when a delegation ends without a return.
+//! unsent changes when a delegation ends without a return, and [`late_ops`] what happens to them after a lapse.
 
 mod buffered_files;
 mod change_history;
@@ -20,6 +20,7 @@ mod effects;
 mod existing_trees;
 mod inode_allocator;
 mod joined_commits;
+mod late_ops;
 mod local_mutations;
 mod local_namespace;
 mod local_queries;
@@ -32,6 +33,7 @@ mod return_delegation;
 mod revocation;
 #[cfg(test)]
 mod scenario_tests;
+mod sender;
 mod single_files;
 #[cfg(test)]
 mod tests;
@@ -140,7 +142,7 @@ struct State {
     returns: u64,
     /// Time at which the loans of all delegated inodes have lapsed.
     loans_lapse: Option<Instant>,
-    /// Number of revocations so far, and of the last operation that was made before one.
+    /// Number of lapses and revocations so far, and of the last operation that was made before one.
     revocations: u64,
     last_contested: u64,
 }
@@ -171,7 +173,9 @@ impl State {
         }
         let lost = ErrorCode::SessionExpired.because("changes in delegated directories are lost");
         self.revoke(&open_files.all(), &lost);
-        self.lose_operations(self.acknowledged.len(), &lost.clone().into());
+        let operations = Vec::from(std::mem::take(&mut self.acknowledged));
+        self.block_users_of(&operations);
+        self.lose_operations(&operations, &lost.clone().into());
         if delegated_ops > 0 {
             // Waiters and later syncs must not take these operations for done.
             self.losses().record(lost);

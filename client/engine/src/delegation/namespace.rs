@@ -7,7 +7,7 @@ use cairn_host::clock::Clock;
 use cairn_proto::fs;
 use cairn_proto::fs::{FileKind, answer, query};
 
-use super::{BufferedFiles, Delegations, op_queue, return_delegation};
+use super::{BufferedFiles, Delegations, return_delegation, sender};
 use crate::connection::channel::Channel;
 use crate::types::config::Config;
 use crate::types::messages::by_number;
@@ -51,7 +51,7 @@ impl Namespace {
         if !self.delegations.enabled {
             return;
         }
-        cairn_host::spawn(op_queue::run(Arc::downgrade(self)));
+        cairn_host::spawn(sender::run(Arc::downgrade(self)));
         cairn_host::spawn(return_delegation::tidy(Arc::downgrade(self)));
     }
 

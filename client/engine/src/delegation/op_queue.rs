@@ -2,7 +2,7 @@
 //!
 //! A commit may have a place in it before its bytes are on disk ([`super::reserved_commit`]).
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::limits::MAX_DELEGATED_OPS;
@@ -12,12 +12,14 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::revocation::Acknowledged;
-use super::{BufferedFiles, ClosedFile, Delegations, Namespace, State, joined_commits};
-use crate::connection::channel::{Channel, NO_TIMEOUT};
-use crate::connection::session::Session;
-use crate::types::messages::committed_file;
+use super::{BufferedFiles, ClosedFile, Delegations, State};
+use crate::connection::channel::NO_TIMEOUT;
+use crate::connection::session::{MutationSeq, Session};
+use crate::connection::traffic::current_user;
+use crate::types::messages::empty_commit;
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::fate::CommitGuard;
+use crate::write_back::order::{Change, Standing};
 use crate::write_back::records::{Operation, Part};
 use crate::write_back::{Item, request};
 
@@ -49,20 +51,25 @@ pub(super) struct QueuedOp {
     pub(super) ops: Vec<fs::DelegatedOp>,
     /// What the last of them stores of the replay log.
     pub(super) part: Option<Part>,
-    /// Of a commit of buffered writes.
+    /// Of a commit.
     pub(super) guard: Option<CommitGuard>,
+    /// The acknowledged change that it stores.
+    pub(super) change: Option<Change>,
+    /// That change was sent as a late one.
+    pub(super) is_late: bool,
     /// The inode that the namenode does not know, or knows with its old content or name, before the operation is applied.
-    pending_inode: Option<u64>,
+    pub(super) pending_inode: Option<u64>,
     reply: Option<Reply>,
     queued_at: Instant,
 }
 
-/// [`QueuedOp::ops`], [`QueuedOp::part`] and [`QueuedOp::guard`].
+/// [`QueuedOp::ops`], [`QueuedOp::part`], [`QueuedOp::guard`] and [`QueuedOp::change`].
 #[derive(Default)]
 pub(crate) struct Ops {
     pub(crate) ops: Vec<fs::DelegatedOp>,
     pub(crate) part: Option<Part>,
     pub(crate) guard: Option<CommitGuard>,
+    pub(crate) change: Option<Change>,
 }
 
 impl Ops {
@@ -73,22 +80,30 @@ impl Ops {
 
     /// Returns an operation without effect, which keeps the numbers of the others.
     pub(super) fn nothing() -> Ops {
-        Ops::single(0, fs::mutation::Op::Commit(fs::CommitExtents::default()))
+        Ops::single(0, empty_commit())
     }
 }
 
 impl QueuedOp {
-    /// Applies the guard of a commit. One that must not be sent fails, and leaves its place empty.
-    fn check(&mut self) {
-        let Some(Err(error)) = self.guard.as_ref().map(|guard| guard.apply_to_delegated(&mut self.ops))
-        else {
-            return;
-        };
-        Ops { ops: self.ops, part: self.part, guard: self.guard } = Ops::nothing();
+    pub(super) fn fill(&mut self, ops: Ops) {
+        Ops { ops: self.ops, part: self.part, guard: self.guard, change: self.change } = ops;
+        self.is_late = false;
+    }
+
+    /// Leaves the place empty. A caller that waits for it gets `error`.
+    pub(super) fn fail(&mut self, error: Error) {
+        self.fill(Ops::nothing());
 
         // The receiver may be gone. The empty place has one that always is.
         if let Some(reply) = self.reply.replace(oneshot::channel().0) {
             drop(reply.send(Err(error)));
+        }
+    }
+
+    /// Applies the guard of a commit. One that must not be sent fails.
+    fn check(&mut self) {
+        if let Some(Err(error)) = self.guard.as_ref().map(|guard| guard.apply_to_delegated(&mut self.ops)) {
+            self.fail(error);
         }
     }
 }
@@ -104,10 +119,17 @@ enum Step {
     Send,
 }
 
+/// A message of the sending task.
+pub(super) enum Outgoing {
+    Ops(Vec<QueuedOp>),
+    /// Asks whether these late truncations conflict.
+    Checks(Vec<Change>),
+}
+
 /// Returns the delegated operation for a mutation that was made at `time_ns`; `inode`: the one that it creates.
 pub(super) fn delegated(time_ns: i64, inode: Option<u64>, op: fs::mutation::Op) -> fs::DelegatedOp {
     let mutation = Some(fs::Mutation { op: Some(op) });
-    fs::DelegatedOp { time_ns, inode: inode.unwrap_or(0), mutation, needs_delegation: false }
+    fs::DelegatedOp { time_ns, inode: inode.unwrap_or(0), mutation, ..Default::default() }
 }
 
 fn first_op(ops: &[fs::DelegatedOp]) -> Option<&fs::mutation::Op> {
@@ -155,27 +177,29 @@ impl State {
         let created = inode.filter(|_| creates(&op));
         let request = request::of(&op);
         // A successor opens the files by itself, and the end of the session closes them.
-        let is_needed =
+        let is_change =
             self.session.is_some() && !matches!(op, fs::mutation::Op::Open(_) | fs::mutation::Op::Close(_));
+        let user = current_user();
+        let change = is_change.then(|| self.write_back.order.lock().add(user.unwrap_or_default(), None));
+
         let op = delegated(time_ns, created, op);
         let items = Item::of(&op);
-        let log = self.write_back.log.get().filter(|_| is_needed);
-        let stamp =
-            log.map(|log| log.operation(Operation { op: op.clone(), subjects: subjects.clone() }, request));
-        if let Some(number) = self.push_back(
-            Ops { ops: vec![op], part: stamp.map(Part::of_operation), guard: None },
-            inode,
-            None,
-        ) {
+        let log = self.write_back.log.get().filter(|_| is_change);
+        let stamp = log.map(|log| {
+            log.operation(Operation { op: op.clone(), subjects: subjects.clone(), user }, request)
+        });
+
+        let ops = Ops { ops: vec![op], part: stamp.map(Part::of_operation), guard: None, change };
+        if let Some(number) = self.push_back(ops, inode, None) {
             self.last_change = number;
-            self.acknowledged.push_back(Acknowledged { stamp, subjects, items });
+            self.acknowledged.push_back(Acknowledged { change, stamp, subjects, items });
         }
     }
 
     /// Gives operations their place in the order, and returns its number.
     pub(super) fn push_back(
         &mut self,
-        Ops { ops, part, guard }: Ops,
+        Ops { ops, part, guard, change }: Ops,
         pending_inode: Option<u64>,
         reply: Option<Reply>,
     ) -> Option<u64> {
@@ -198,6 +222,8 @@ impl State {
             ops,
             part,
             guard,
+            change,
+            is_late: false,
             pending_inode,
             reply,
             queued_at,
@@ -249,18 +275,34 @@ impl State {
         }
     }
 
+    /// Takes the next operations out of the queue, in the form in which they are sent.
     pub(super) fn take(&mut self) -> Vec<QueuedOp> {
         let (mut ops, mut bytes) = (0, 0);
         let mut batch = Vec::new();
         while let Some(next) = self.queue.front().filter(|next| !next.ops.is_empty()) {
+            let standing = self.standing(next);
             ops += next.ops.len();
             bytes += next.ops.iter().map(|op| op.encoded_len() + 8).sum::<usize>();
-            if ops > MAX_DELEGATED_OPS || (bytes > BATCH_BYTES && !batch.is_empty()) {
+            let is_full = ops > MAX_DELEGATED_OPS || (bytes > BATCH_BYTES && !batch.is_empty());
+            if is_full || standing == Standing::Lost {
                 break;
             }
-            batch.extend(self.queue.pop_front());
+
+            let mut next = self.queue.pop_front().expect("the queue has a first operation");
+            next.check();
+            next.mark(standing);
+            batch.push(next);
+            if standing == (Standing::Late { lapse: 0 }) {
+                // Below feature level 14, the namenodes would go on after its rejection.
+                break;
+            }
         }
         batch
+    }
+
+    /// Has operations that were not attempted sent again, before all others.
+    fn put_back(&mut self, ops: impl DoubleEndedIterator<Item = QueuedOp>) {
+        ops.rev().for_each(|queued| self.queue.push_front(queued));
     }
 
     /// Records the outcomes of a batch. False: an acknowledged operation was rejected.
@@ -271,48 +313,77 @@ impl State {
         files: &dyn BufferedFiles,
     ) -> bool {
         let mut all_done = true;
-        let mut outcomes = outcomes.into_iter();
-        for queued in batch {
-            self.completed += 1;
-            debug_assert_eq!(queued.number, self.completed, "operations are done in order");
-            if let Some(inode) = queued.pending_inode
-                && self.pending_inodes.get(&inode) == Some(&queued.number)
-            {
-                self.pending_inodes.remove(&inode);
-            }
-            let is_error =
-                |outcome: &fs::Outcome| matches!(outcome.result, Some(fs::outcome::Result::Error(_)));
-            let own = outcomes.by_ref().take(queued.ops.len());
-            let outcome =
-                own.reduce(|first, next| if is_error(&first) { first } else { next }).unwrap_or_default();
-            let result = match outcome.result {
-                Some(fs::outcome::Result::Error(error)) => Err(Error::from(error)),
-                Some(result) => Ok(result),
-                None => Err(ErrorCode::Malformed.because("a delegated operation without an outcome")),
-            };
-            if let (2.., Ok(done)) = (queued.ops.len(), &result) {
-                // A truncation whose bytes are rejected leaves a size that this client does not know.
-                all_done &= committed_file(done.clone()).is_ok();
-            }
-            match (queued.reply, result) {
-                // The receiver may be gone.
-                (Some(reply), result) => drop(reply.send(result)),
-                (None, Ok(_)) => drop(self.acknowledged.pop_front()),
-                (None, Err(error)) => {
-                    tracing::error!(%error, "delegated change failed: an acknowledged change is lost");
-                    if queued.number <= self.last_contested {
-                        self.lose_contested(queued.pending_inode, &error, files);
-                    } else {
-                        self.lose_operations(1, &error.clone().into());
-                        self.losses().record(error);
-                    }
-                    all_done = false;
+        let (mut batch, mut outcomes) = (batch.into_iter(), outcomes.into_iter());
+        while let Some(queued) = batch.next() {
+            let result = result_of(outcomes.by_ref().take(queued.ops.len()));
+            match (queued.change, rejection_in(&result)) {
+                (Some(change), None) => self.write_back.order.lock().note_stored(change),
+                (Some(change), Some(rejection)) if queued.is_late => {
+                    self.put_back(std::iter::once(queued).chain(batch));
+                    self.reject_late(change, &rejection);
+                    self.drop_lost(files);
+                    break;
                 }
+                // A truncation whose bytes are rejected leaves a size that this client does not know.
+                (_, Some(_)) if queued.ops.len() > 1 && result.is_ok() => all_done = false,
+                _ => {}
             }
+            all_done &= self.complete(queued, result);
         }
+
         self.pending_since = self.has_pending().then(Instant::now);
         self.oldest_pending = self.queue.front().map(|queued| queued.queued_at);
         all_done
+    }
+
+    /// Records the result of the next operation. False: it was acknowledged, and is rejected.
+    fn complete(&mut self, queued: QueuedOp, result: Result<fs::outcome::Result>) -> bool {
+        self.completed += 1;
+        debug_assert_eq!(queued.number, self.completed, "operations are done in order");
+        if let Some(inode) = queued.pending_inode
+            && self.pending_inodes.get(&inode) == Some(&queued.number)
+        {
+            self.pending_inodes.remove(&inode);
+        }
+
+        // Another client may have removed the file that a late open names. That loses no change.
+        let is_late_open = queued.change.is_none() && queued.number <= self.last_contested;
+        match (queued.reply, result) {
+            // The receiver may be gone.
+            (Some(reply), result) => drop(reply.send(result)),
+            (None, Err(error)) if !is_late_open => {
+                tracing::error!(%error, "delegated change failed: an acknowledged change is lost");
+                let lost = Vec::from_iter(self.acknowledged.pop_front());
+                self.lose_operations(&lost, &error.clone().into());
+                self.losses().record(error);
+                return false;
+            }
+            (None, _) => drop(self.acknowledged.pop_front()),
+        }
+        true
+    }
+}
+
+/// Returns the result of operations that share a place: the first error, or else the outcome of the last.
+fn result_of(outcomes: impl Iterator<Item = fs::Outcome>) -> Result<fs::outcome::Result> {
+    let is_error = |outcome: &fs::Outcome| matches!(outcome.result, Some(fs::outcome::Result::Error(_)));
+    let outcome = outcomes.reduce(|first, next| if is_error(&first) { first } else { next });
+    match outcome.unwrap_or_default().result {
+        Some(fs::outcome::Result::Error(error)) => Err(Error::from(error)),
+        Some(result) => Ok(result),
+        None => Err(ErrorCode::Malformed.because("a delegated operation without an outcome")),
+    }
+}
+
+/// Returns the error of an operation, or of the file that it commits.
+fn rejection_in(result: &Result<fs::outcome::Result>) -> Option<Error> {
+    match result {
+        Ok(fs::outcome::Result::Commit(commit)) => commit.files.iter().find_map(|file| match &file.result {
+            Some(fs::file_outcome::Result::Error(error)) => Some(error.clone().into()),
+            _ => None,
+        }),
+        Ok(_) => None,
+        Err(error) => Some(error.clone()),
     }
 }
 
@@ -321,8 +392,8 @@ impl Delegations {
     pub(super) async fn perform(&self, mut ops: Ops) -> Result<fs::outcome::Result> {
         ops.part = ops.part.or_else(|| Part::of_request(request::of(first_op(&ops.ops)?)));
         // A commit of buffered writes that had timed out would be made again, and be applied twice.
-        let deadline =
-            if ops.guard.is_some() { Instant::now() + NO_TIMEOUT } else { self.patience.deadline() };
+        let is_lasting = ops.guard.as_ref().is_some_and(CommitGuard::is_acknowledged);
+        let deadline = if is_lasting { Instant::now() + NO_TIMEOUT } else { self.patience.deadline() };
 
         let (reply, outcome) = oneshot::channel();
         self.lock().push_back(ops, None, Some(reply));
@@ -385,7 +456,7 @@ impl Delegations {
     }
 
     /// Has the operations up to this number sent at once. Returns the number of the last, unless all are done.
-    fn hurry(&self, number: u64) -> Option<u64> {
+    pub(super) fn hurry(&self, number: u64) -> Option<u64> {
         let mut state = self.lock();
         let until = Some(number.min(state.submitted)).filter(|&until| until > state.completed)?;
         state.urgent = state.urgent.max(until);
@@ -404,12 +475,12 @@ impl Delegations {
         self.lock().has_pending()
     }
 
-    /// Handles the outcome of a batch. True: all delegations are to be returned.
+    /// Handles the outcome of a batch; `None`: a revocation has kept it from being executed. True: all delegations are to be returned.
     pub(super) fn complete_batch(
         &self,
         session: &Session,
         batch: Vec<QueuedOp>,
-        outcome: Result<fs::outcome::Result>,
+        outcome: Result<Option<fs::outcome::Result>>,
     ) -> bool {
         let mut state = self.lock();
         if state.session.as_ref().is_none_or(|own| own.id() != session.id()) {
@@ -418,7 +489,11 @@ impl Delegations {
         }
         let sent: usize = batch.iter().map(|queued| queued.ops.len()).sum();
         let done = match outcome {
-            Ok(fs::outcome::Result::DelegatedOps(done)) if done.outcomes.len() == sent => done,
+            Ok(Some(fs::outcome::Result::DelegatedOps(done))) if done.outcomes.len() == sent => done,
+            Ok(None) => {
+                state.put_back(batch.into_iter());
+                return false;
+            }
             Err(error) if session.expired() => {
                 tracing::debug!(%error, "session ended before its delegated changes were applied");
                 return false;
@@ -447,13 +522,17 @@ impl Delegations {
         }
     }
 
-    /// Takes one step, and returns the batch if that is to be sent.
-    async fn batch(self: &Arc<Delegations>) -> Option<(Arc<Session>, Vec<QueuedOp>)> {
+    /// Takes one step, and returns the message if one is to be sent.
+    pub(super) async fn next_message(self: &Arc<Delegations>) -> Option<(MutationSeq, Outgoing)> {
         let until = {
             let mut state = self.lock();
             state.sender_sleeps_until = None;
             match state.next_step(Instant::now()) {
-                Step::Send => return Some((state.session.clone()?, state.take())),
+                Step::Send => {
+                    // Before the checks: a revocation that they miss then keeps the message from being executed.
+                    let seq = state.session.as_ref()?.next_seq();
+                    return Some((seq, state.outgoing(&*self.open_files)));
+                }
                 Step::Fill(until) => {
                     self.fill_closed(state, until);
                     return None;
@@ -463,70 +542,5 @@ impl Delegations {
         };
         let _ = timeout_at(until, self.work.notified()).await;
         None
-    }
-}
-
-/// Returns an outcome for each queued operation: joined ones have the same.
-fn for_each_op(done: fs::outcome::Result, counts: &[usize]) -> fs::outcome::Result {
-    let fs::outcome::Result::DelegatedOps(mut done) = done else { return done };
-    if done.outcomes.len() == counts.len() {
-        let joined = std::mem::take(&mut done.outcomes).into_iter().zip(counts);
-        done.outcomes = joined.flat_map(|(outcome, count)| std::iter::repeat_n(outcome, *count)).collect();
-    }
-    fs::outcome::Result::DelegatedOps(done)
-}
-
-/// Returns what a batch stores of the replay log, with the indexes that the operations have after they are joined.
-fn parts_of(batch: &[QueuedOp], counts: &[usize]) -> Vec<Part> {
-    let mut indexes = (0..).zip(counts).flat_map(|(index, count)| std::iter::repeat_n(index, *count));
-    let part = |queued: &QueuedOp| {
-        let index = indexes.nth(queued.ops.len() - 1)?;
-        Some(Part { index, ..queued.part.clone()? })
-    };
-    batch.iter().filter_map(part).collect()
-}
-
-/// Sends a batch, and returns an outcome for each of its operations. There is no timeout while the session lives: the batch is
-/// applied once and in order, or never.
-async fn send(
-    channel: &Channel,
-    session: &Arc<Session>,
-    batch: &mut [QueuedOp],
-) -> Result<fs::outcome::Result> {
-    loop {
-        // Before the checks: a revocation that they miss then keeps the batch from being executed.
-        let seq = session.next_seq();
-        batch.iter_mut().for_each(QueuedOp::check);
-
-        let (ops, counts) = joined_commits::join(batch.iter().flat_map(|queued| &queued.ops));
-        let last = batch.last().map_or(0, |queued| queued.number);
-        let op = fs::mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last });
-
-        if let Some(done) =
-            request::storing(parts_of(batch, &counts), channel.mutate_checked(seq, op)).await?
-        {
-            return Ok(for_each_op(done, &counts));
-        }
-    }
-}
-
-/// Sends queued operations for as long as the client exists.
-pub(super) async fn run(namespace: Weak<Namespace>) {
-    loop {
-        // The delegations alone do not keep the client's stream to the leader open.
-        let Some(delegations) = namespace.upgrade().map(|namespace| Arc::clone(&namespace.delegations))
-        else {
-            return;
-        };
-        let batch = delegations.batch().await;
-        let Some(namespace) = namespace.upgrade() else { return };
-        let Some((session, mut batch)) = batch else { continue };
-        if batch.is_empty() {
-            continue;
-        }
-        let outcome = send(&namespace.channel, &session, &mut batch).await;
-        if delegations.complete_batch(&session, batch, outcome) {
-            namespace.return_all();
-        }
     }
 }

@@ -18,6 +18,7 @@ use super::op_queue::{Ops, delegated};
 use super::{BufferedFile, Delegations, State};
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::fate::CommitGuard;
+use crate::write_back::order::Change;
 use crate::write_back::records::{Part, Settled};
 
 /// Maximum number of pending operations with which another commit is recorded: a replica keeps no more records.
@@ -48,8 +49,10 @@ pub(crate) struct QueuedCommit {
     pub(crate) truncates: bool,
     /// The writes in the replay log that it stores.
     pub(crate) settles: Option<Settled>,
-    /// If it stores buffered writes.
+    /// Unless it is that of a replay.
     pub(crate) guard: Option<CommitGuard>,
+    /// The close or the truncation that it stores.
+    pub(crate) change: Option<Change>,
 }
 
 /// The place of a commit in the order of delegated operations, while its bytes are on their way.
@@ -96,6 +99,7 @@ impl QueuedCommit {
             ops: ops.into_iter().map(|op| delegated(self.time_ns, None, op)).collect(),
             part: self.settles.map(Part::of_writes),
             guard: self.guard,
+            change: self.change,
         }
     }
 }
@@ -259,15 +263,13 @@ impl ReservedCommit {
         }
     }
 
-    fn fill(&self, Ops { ops, part, guard }: Ops) {
+    fn fill(&self, ops: Ops) {
         let mut state = self.delegations.lock();
         // After the end of its session, the queue has later numbers only.
         if let Ok(index) = state.queue.binary_search_by_key(&self.number, |queued| queued.number) {
             let place = &mut state.queue[index];
-            debug_assert!(place.ops.is_empty() && !ops.is_empty(), "a place is filled once");
-            place.ops = ops;
-            place.part = part;
-            place.guard = guard;
+            debug_assert!(place.ops.is_empty() && !ops.ops.is_empty(), "a place is filled once");
+            place.fill(ops);
         }
         self.delegations.wake_sender(&mut state);
     }

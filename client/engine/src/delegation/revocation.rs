@@ -3,20 +3,22 @@
 //! If the session has expired, uncommitted writes are dropped, and the program gets an error: their chunks are gone, and a
 //! truncation before them may be lost.
 //!
-//! If the leader has only revoked delegations, the client returns all that it has. Its writes are committed as their
-//! [fate](crate::write_back::fate) says. The namenodes apply its operations, except in directories that others have changed.
+//! [`super::late_ops`] has what follows if the session has only lapsed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use cairn_proto::fs::mutation;
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{Error, Result};
 
-use super::{BufferedFile, BufferedFiles, Delegations, Namespace, State};
-use crate::write_back::{Cause, Item, Loss};
+use super::{BufferedFile, Delegations, State};
+use crate::write_back::order::Change;
+use crate::write_back::{Item, Loss};
 
 /// A delegated operation that was acknowledged and is not applied.
 pub(super) struct Acknowledged {
+    /// `None`: it only opens or closes files.
+    pub(super) change: Option<Change>,
     /// In the replay log.
     pub(super) stamp: Option<u64>,
     pub(super) subjects: Vec<u64>,
@@ -39,9 +41,8 @@ impl State {
         }
     }
 
-    /// Gives up the first `count` of the acknowledged operations.
-    pub(super) fn lose_operations(&mut self, count: usize, loss: &Loss) {
-        let lost: Vec<Acknowledged> = self.acknowledged.drain(..count).collect();
+    /// Gives up acknowledged operations.
+    pub(super) fn lose_operations(&self, lost: &[Acknowledged], loss: &Loss) {
         self.write_back.losses.record_items(lost.iter().flat_map(|lost| lost.items).flatten(), loss);
         self.record_losses(lost.iter().flat_map(|lost| &lost.subjects).copied().collect(), loss);
         if let Some(log) = self.write_back.log.get() {
@@ -49,53 +50,16 @@ impl State {
         }
     }
 
-    /// Gives up the first of the acknowledged operations, which the namenodes have rejected after a revocation. `inode`: the
-    /// one that it creates, truncates or leaves without a name.
-    pub(super) fn lose_contested(
-        &mut self,
-        inode: Option<u64>,
-        rejection: &Error,
-        files: &dyn BufferedFiles,
-    ) {
-        let error = ErrorCode::Io.because(format!(
-            "change lost: another client has used the directory while this one was cut off ({rejection})"
-        ));
-        let loss = Loss::new(Cause::Revocation, error.clone());
-        self.lose_operations(1, &loss);
-        if let Some(file) = inode.and_then(|inode| files.find(inode)) {
-            self.record_losses(vec![file.number()], &loss);
-            file.revoke(&error, true, false);
-        }
-
-        // The inodes have the loss, so the syncs of other programs need not fail.
-        *self.write_back.losses.unreported.lock() = Some(error);
+    /// Keeps the users of operations that are lost in an outage from building on them.
+    pub(super) fn block_users_of(&self, lost: &[Acknowledged]) {
+        lost.iter().filter_map(|op| op.change).for_each(|change| self.write_back.losses.block(change.user));
     }
 
     /// Records a loss for these inodes, and for the delegated directories above them.
-    fn record_losses(&self, inodes: Vec<u64>, loss: &Loss) {
+    pub(super) fn record_losses(&self, inodes: Vec<u64>, loss: &Loss) {
         let above =
             self.tree.with_parents(&inodes).into_iter().filter(|&inode| self.tree.is_directory(inode));
         above.chain(inodes).for_each(|inode| self.write_back.losses.record(inode, loss.clone()));
-    }
-}
-
-impl Namespace {
-    /// Starts to return all delegations, after the leader has revoked any of them.
-    pub(crate) fn contest(self: &Arc<Namespace>) {
-        let mut state = self.delegations.lock();
-        state.revocations += 1;
-        // A delegation whose grant is still on its way is not taken up.
-        state.returns += 1;
-        state.tree.contest();
-        let files = Vec::from_iter(state.files.keys().copied());
-        drop(state);
-
-        self.return_all();
-        self.start_file_returns(&files);
-
-        // No operation is acknowledged from here on.
-        let mut state = self.delegations.lock();
-        state.last_contested = state.submitted;
     }
 }
 

@@ -96,7 +96,7 @@ async fn an_operation_answered_after_the_end_of_its_session_counts_as_lost() {
     session.expire();
     let outcomes = vec![fs::Outcome { result: Some(outcome::Result::Nothing(fs::Empty {})) }];
     let done = outcome::Result::DelegatedOps(fs::DelegatedOpsOutcome { outcomes, must_return: true });
-    assert!(!delegations.complete_batch(&session, batch, Ok(done)), "there is no delegation to return");
+    assert!(!delegations.complete_batch(&session, batch, Ok(Some(done))), "there is no delegation to return");
     assert_eq!(delegations.counts(), (0, 0, 1));
     assert_eq!(delegations.flush(&cursor).await.unwrap_err().code, ErrorCode::SessionExpired);
     acknowledge_op(&delegations, 10);

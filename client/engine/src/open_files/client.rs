@@ -151,10 +151,11 @@ impl Client {
         cairn_host::spawn(async move { self.registrations.register_again(&self).await });
     }
 
-    /// Gives up what rests on being the only writer. The leader does not say which delegations it has revoked.
+    /// Gives up what rests on being the only writer, after a lapse. The leader does not say which delegations it has revoked.
     fn revoked(&self, revocations: &fs::Revocations) {
         // First, so that no further append relies on a delegation.
-        self.namespace.contest();
+        self.namespace.contest(revocations.lapse);
+        std::mem::take(&mut *self.channel.write_back().fate_of_calls.lock()).contest(0);
 
         let recovered: BTreeMap<u64, u64> =
             revocations.recovered.iter().map(|file| (file.inode, file.size)).collect();

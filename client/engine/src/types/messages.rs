@@ -12,6 +12,11 @@ pub(crate) fn no_effect() -> fs::mutation::Op {
     fs::mutation::Op::Close(fs::CloseInodes::default())
 }
 
+/// Returns a mutation without effect whose outcome no other mutation has.
+pub(crate) fn empty_commit() -> fs::mutation::Op {
+    fs::mutation::Op::Commit(fs::CommitExtents::default())
+}
+
 /// Returns the error for an answer of the wrong kind, which a newer or broken namenode sends.
 pub(crate) fn malformed<T>(what: &str) -> Result<T> {
     Err(ErrorCode::Malformed.because(format!("the namenode's answer to {what}")))

@@ -1,10 +1,11 @@
-//! What a revocation means for the uncommitted writes of one file.
+//! What a lapse or a revocation means for the uncommitted writes of one file.
 //!
 //! Their commits may be under way when the client learns of it, and rest on what it has lost. So each commit has a
 //! [`CommitGuard`], which is applied whenever it is about to be sent.
 
 use std::sync::Arc;
 
+use cairn_proto::fs::mutation::Op;
 use cairn_proto::{Error, Result, fs};
 use parking_lot::Mutex;
 
@@ -39,6 +40,8 @@ pub(crate) enum Content {
     Appends,
     /// Bytes whose commit record the datanodes have acknowledged. The leader applies these before it revokes anything.
     Recorded,
+    /// Bytes that are not acknowledged: their caller waits for this commit.
+    Call,
 }
 
 /// The fate of one commit.
@@ -46,6 +49,8 @@ pub(crate) enum Content {
 pub(crate) struct CommitGuard {
     pub(crate) fate: Fate,
     pub(crate) content: Content,
+    /// The time of the writes. A program has set any other modification time in the commit.
+    pub(crate) written_ns: i64,
 }
 
 impl Fate {
@@ -79,20 +84,40 @@ impl Fate {
 }
 
 impl CommitGuard {
+    /// Whether programs rely on the commit already, so that neither a timeout nor a signal may end it.
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.content != Content::Call
+    }
+
     /// Adapts a commit that is a mutation of its own, or fails if it must not be sent.
-    pub(crate) fn apply(&self, commit: &mut fs::CommitExtents) -> Result<()> {
+    fn apply(&self, commit: &mut fs::CommitExtents) -> Result<()> {
         let Some(contest) = self.contest()? else { return Ok(()) };
         commit.files.iter_mut().for_each(|file| self.adapt(file, &contest));
         contest.needs_delegation.map_or(Ok(()), Err)
+    }
+
+    /// As [`CommitGuard::apply`], for any mutation that changes content.
+    pub(crate) fn apply_to_mutation(&self, op: &mut Op) -> Result<()> {
+        match op {
+            Op::Commit(commit) => self.apply(commit),
+            Op::ClearRange(fs::ClearRange { mtime_ns, .. })
+            | Op::CloneRange(fs::CloneRange { mtime_ns, .. }) => {
+                if self.contest()?.is_some() {
+                    self.drop_time_of_writes(mtime_ns);
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// As [`CommitGuard::apply`], for a delegated commit with the truncation before it.
     pub(crate) fn apply_to_delegated(&self, ops: &mut [fs::DelegatedOp]) -> Result<()> {
         let Some(contest) = self.contest()? else { return Ok(()) };
         for op in ops {
+            op.set_lateness(fs::Lateness::Write);
             op.needs_delegation = contest.needs_delegation.is_some() && self.content != Content::Recorded;
-            if let Some(fs::mutation::Op::Commit(commit)) = op.mutation.as_mut().and_then(|it| it.op.as_mut())
-            {
+            if let Some(Op::Commit(commit)) = op.mutation.as_mut().and_then(|it| it.op.as_mut()) {
                 commit.files.iter_mut().for_each(|file| self.adapt(file, &contest));
             }
         }
@@ -107,10 +132,16 @@ impl CommitGuard {
         }
     }
 
+    /// With the time of its arrival, `make` and incremental backups that have run meanwhile see the change.
+    fn drop_time_of_writes(&self, mtime_ns: &mut Option<i64>) {
+        mtime_ns.take_if(|mtime_ns| *mtime_ns == self.written_ns);
+    }
+
     fn adapt(&self, file: &mut fs::FileCommit, contest: &Contest) {
+        self.drop_time_of_writes(&mut file.mtime_ns);
         match self.content {
             // As on NFS, the later write-back wins.
-            Content::Writes => {}
+            Content::Writes | Content::Call => {}
             Content::Appends if file.mode() == fs::CommitMode::Append => {}
             Content::Appends => move_to_end(file, contest.recovered_size),
             // A second time, it would undo what others have written since.
@@ -150,7 +181,7 @@ mod tests {
 
     #[test]
     fn contested_appends_go_to_the_end_without_the_bytes_that_the_leader_has_recovered() {
-        let guard = CommitGuard { fate: Fate::default(), content: Content::Appends };
+        let guard = CommitGuard { fate: Fate::default(), content: Content::Appends, written_ns: 0 };
         let mut sent = commit();
         guard.apply(&mut sent).unwrap();
         assert_eq!(sent, commit());
@@ -164,8 +195,20 @@ mod tests {
     }
 
     #[test]
+    fn a_late_commit_keeps_only_a_time_that_a_program_has_set() {
+        let guard = CommitGuard { fate: Fate::default(), content: Content::Writes, written_ns: 5 };
+        guard.fate.contest(0);
+        for (mtime_ns, expected) in [(5, None), (4, Some(4))] {
+            let mut sent = commit();
+            sent.files[0].mtime_ns = Some(mtime_ns);
+            guard.apply(&mut sent).unwrap();
+            assert_eq!(sent.files[0].mtime_ns, expected);
+        }
+    }
+
+    #[test]
     fn other_writes_keep_their_offsets_until_a_lock_is_lost() {
-        let guard = CommitGuard { fate: Fate::default(), content: Content::Writes };
+        let guard = CommitGuard { fate: Fate::default(), content: Content::Writes, written_ns: 0 };
         let mut sent = commit();
         guard.fate.contest(114);
         guard.apply(&mut sent).unwrap();

@@ -3,8 +3,11 @@
 //! One error is not enough: a server goes on, opens its files again, and builds on what it takes to be in them. Nobody can tell
 //! which programs know of the lost bytes. So a loss belongs to the inode, and lasts until the content is replaced or somebody
 //! accepts the loss.
+//!
+//! A script outlives an outage, too, and would remove the source of a copy that is lost. So a user who has lost a change of names
+//! or attributes, a truncation or a closed file in an outage is *blocked* from further ones, until the loss is accepted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use cairn_proto::{Error, ErrorCode};
@@ -31,7 +34,7 @@ pub enum Cause {
     Crash = 3,
     /// There was no room for pages of a mapping. The kernel reports that to the next sync, as on a local disk.
     RefusedPages = 4,
-    /// Another client has changed the directory while this one was silent.
+    /// They, or earlier ones, conflict with what another client has done while this one was silent.
     Revocation = 5,
 }
 
@@ -123,14 +126,34 @@ impl From<Error> for Loss {
     }
 }
 
-type Observer = Box<dyn Fn(u64, Option<&Loss>) + Send + Sync>;
+/// Keeps a copy of the losses of a client. It must not call that client.
+pub trait LossObserver: Send + Sync {
+    /// `None`: the loss has ended.
+    fn loss_changed(&self, inode: u64, loss: Option<&Loss>);
+
+    /// The user has lost changes in an outage.
+    fn user_blocked(&self, user: u32);
+
+    /// That loss is accepted.
+    fn user_unblocked(&self, user: u32);
+}
+
+/// For a client that keeps its losses, and no copy of them.
+impl LossObserver for () {
+    fn loss_changed(&self, _: u64, _: Option<&Loss>) {}
+
+    fn user_blocked(&self, _: u32) {}
+
+    fn user_unblocked(&self, _: u32) {}
+}
 
 /// The losses of a client.
 #[derive(Default)]
 pub(crate) struct Losses {
     /// Kept only for an observer: programs that use the library get each loss from their own calls.
     inodes: RwLock<BTreeMap<u64, Loss>>,
-    observer: OnceLock<Observer>,
+    blocked_users: RwLock<BTreeSet<u32>>,
+    observer: OnceLock<Box<dyn LossObserver>>,
     /// The latest loss that no descriptor is left to report.
     pub(crate) unreported: Mutex<Option<Error>>,
     /// Delegated operations that were acknowledged and then rejected, or lost with their session.
@@ -141,7 +164,7 @@ pub(crate) struct Losses {
 
 impl Losses {
     /// Keeps losses from now on. The first observer stays.
-    pub(crate) fn observe(&self, observer: Observer) {
+    pub(crate) fn observe(&self, observer: Box<dyn LossObserver>) {
         let _ = self.observer.set(observer);
     }
 
@@ -160,7 +183,7 @@ impl Losses {
             let scope = Arc::new(earlier.scope.items().chain(loss.scope.items()).collect());
             loss = Loss { scope, ..earlier.clone() };
         }
-        observer(inode, Some(&loss));
+        observer.loss_changed(inode, Some(&loss));
         inodes.insert(inode, loss);
     }
 
@@ -177,7 +200,7 @@ impl Losses {
     pub(crate) fn clear(&self, inode: u64, loss: &Loss) {
         let mut inodes = self.inodes.write();
         if let Some(observer) = self.observer.get().filter(|_| inodes.get(&inode) == Some(loss)) {
-            observer(inode, None);
+            observer.loss_changed(inode, None);
             inodes.remove(&inode);
         }
     }
@@ -193,6 +216,28 @@ impl Losses {
     pub(crate) fn is_empty(&self) -> bool {
         self.inodes.read().is_empty()
     }
+
+    pub(crate) fn block(&self, user: u32) {
+        let mut users = self.blocked_users.write();
+        if let Some(observer) = self.observer.get()
+            && users.insert(user)
+        {
+            observer.user_blocked(user);
+        }
+    }
+
+    pub(crate) fn unblock(&self, user: u32) {
+        let mut users = self.blocked_users.write();
+        if let Some(observer) = self.observer.get()
+            && users.remove(&user)
+        {
+            observer.user_unblocked(user);
+        }
+    }
+
+    pub(crate) fn blocked_users(&self) -> Vec<u32> {
+        self.blocked_users.read().iter().copied().collect()
+    }
 }
 
 #[cfg(test)]
@@ -202,7 +247,7 @@ mod tests {
     #[test]
     fn the_scopes_of_several_losses_add_up() {
         let losses = Losses::default();
-        losses.observe(Box::new(|_, _| {}));
+        losses.observe(Box::new(()));
         let [first, second] =
             [Cause::Expiry, Cause::Crash].map(|cause| Loss::new(cause, ErrorCode::Io.into()));
         losses.record_items([(7, Item::name(b"a")), (8, Item::name(b"b"))].into_iter(), &first);

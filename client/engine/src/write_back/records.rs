@@ -58,6 +58,9 @@ pub(crate) struct Write {
     /// The rest of the file's policy. Without it, replayed bytes go to any disk, and the leader moves them later.
     #[prost(message, optional, tag = "8")]
     pub tiering: Option<fs::Tiering>,
+    /// Who is blocked if it is lost. Absent unless the file is delegated, and before version 0.6.0.
+    #[prost(uint32, optional, tag = "9")]
+    pub user: Option<u32>,
 }
 
 /// Ranges of a file in which earlier writes must not be replayed: other clients may have changed them since their commit.
@@ -96,6 +99,9 @@ pub(crate) struct Operation {
     /// The files and directories that would show older content without it.
     #[prost(uint64, repeated, tag = "2")]
     pub subjects: Vec<u64>,
+    /// As in [`Write`].
+    #[prost(uint32, optional, tag = "3")]
+    pub user: Option<u32>,
 }
 
 /// A mutation whose outcome is not known yet. The namenodes keep that under the session and `seq`.

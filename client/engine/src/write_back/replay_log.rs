@@ -416,6 +416,7 @@ mod tests {
             tiering: tiering(),
             is_delegated: true,
             truncates: false,
+            user: Some(u32::MAX),
         };
         let body = Some(Body::Write(write));
         let record =
@@ -435,6 +436,7 @@ mod tests {
             tiering: tiering(),
             is_delegated: true,
             truncates: true,
+            user: Some(u32::MAX),
         };
         let record = Record {
             stamp: most,

@@ -58,8 +58,18 @@ pub(crate) fn of(op: &Op) -> Option<u64> {
 }
 
 /// Returns whether `op` is one of those with which a mount changes files and names.
-pub(crate) fn is_change(op: &Op) -> bool {
+fn is_change(op: &Op) -> bool {
     op.properties().fencing == Fencing::Fenced
+}
+
+/// Returns whether `op` is a change that no program relies on yet, and so is subject to [`super::WriteBack::check_fence`].
+pub(crate) fn is_refusable(op: &Op) -> bool {
+    is_change(op) && !stores_acknowledged(op)
+}
+
+/// Returns whether a mutation of the calling task commits buffered writes.
+pub(crate) fn stores_acknowledged(op: &Op) -> bool {
+    guard_of(op).is_some_and(|guard| guard.is_acknowledged())
 }
 
 /// Runs `work`, whose one commit or series of delegated operations stores these records.
@@ -67,14 +77,15 @@ pub(crate) fn storing<F: Future>(parts: Vec<Part>, work: F) -> impl Future<Outpu
     PARTS.scope(parts, work)
 }
 
-/// Runs `work`, whose one commit stores buffered writes if it has a guard.
+/// Runs `work`, whose one change of content has this guard.
 pub(crate) fn guarded<F: Future>(guard: Option<CommitGuard>, work: F) -> impl Future<Output = F::Output> {
     GUARD.scope(guard, work)
 }
 
 /// Returns the guard of a mutation of the calling task.
 pub(crate) fn guard_of(op: &Op) -> Option<CommitGuard> {
-    if let Op::Commit(_) = op { GUARD.try_with(Clone::clone).ok().flatten() } else { None }
+    let changes_content = matches!(op, Op::Commit(_) | Op::ClearRange(_) | Op::CloneRange(_));
+    if changes_content { GUARD.try_with(Clone::clone).ok().flatten() } else { None }
 }
 
 /// What depends on the outcome of a mutation.

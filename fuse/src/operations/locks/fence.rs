@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_engine::write_back::Request;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 
@@ -28,6 +27,8 @@ pub(crate) struct Requester {
     pub caller: Caller,
     /// The handle through which it goes, if any.
     pub handle: Option<u64>,
+    /// It only writes to a file that is open, as a [blocked user](crate::blocked_users) may.
+    pub is_write: bool,
 }
 
 /// Where a change comes from.
@@ -78,11 +79,17 @@ impl MountState {
         self.check_fence_now(origin)
     }
 
-    /// As [`MountState::check_fence_now`], for the request that the calling task executes.
-    pub(crate) fn check_fence_of_request(&self) -> Result<()> {
-        let fence = &self.locks.fence;
-        let requester = Request::current().and_then(|request| fence.changes.lock().get(&request).copied());
-        let Some(Requester { caller, handle }) = requester else { return Ok(()) };
+    /// Fails if a request that may have waited must make no change any more: it was aborted, its user is blocked, or its
+    /// program has lost a lock.
+    pub(crate) fn check_fence_of_request(&self, request: Option<u64>) -> Result<()> {
+        let (fence, Some(request)) = (&self.locks.fence, request) else { return Ok(()) };
+        let requester = fence.changes.lock().get(&request).copied();
+        let Some(Requester { caller, handle, is_write }) = requester else { return Ok(()) };
+
+        self.requests.interrupts.check_awaited(request)?;
+        if !is_write {
+            self.check_unblocked(caller)?;
+        }
         self.check_fence_now(Origin::Call(caller))?;
 
         // The handle was checked when the request began, but a truncation may have waited through the outage since.

@@ -90,6 +90,10 @@ impl Succession {
                     if !left.operations.is_empty() {
                         self.cluster.inherit_loss(error.clone());
                     }
+                    let writers = left.files.values().map(|content| content.last.user);
+                    let users = left.operations.iter().map(|(_, operation)| operation.user).chain(writers);
+                    users.flatten().for_each(|user| self.cluster.block_user(user));
+
                     let loss = Loss::new(Cause::Crash, error.clone());
                     let items =
                         left.operations.iter().flat_map(|(_, operation)| Item::of(&operation.op)).flatten();
@@ -229,6 +233,7 @@ fn commits(content: &Content, extents: &[fs::Extent], continues_rewrite: bool) -
             truncates: content.truncates && index == 0,
             settles,
             guard: None,
+            change: None,
         }
     };
     extents

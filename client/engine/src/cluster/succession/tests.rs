@@ -180,7 +180,7 @@ impl World {
             ..Config::default()
         })
         .await?;
-        cluster.keep_losses(|_, _| {});
+        cluster.keep_losses(());
         cluster.client.channel.stats().await?;
         Ok(cluster)
     }

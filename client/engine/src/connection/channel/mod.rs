@@ -39,7 +39,7 @@ use crate::types::config::Config;
 use crate::types::messages::{by_number, extract};
 use crate::types::metrics::Counters;
 use crate::types::patience::Patience;
-use crate::write_back::{WriteBack, request};
+use crate::write_back::{Request, WriteBack, request};
 use features::Features;
 use inode_leases::InodeLeases;
 use open_files_reporter::OpenFilesReporter;
@@ -106,6 +106,8 @@ struct Pending {
     user: u32,
     kind: Kind,
     logged: Option<LoggedCall>,
+    /// Of a change that its request may have to withdraw: the number of that request.
+    requester: Option<u64>,
     deadline: Instant,
     reply: oneshot::Sender<Result<Replied>>,
 }
@@ -139,6 +141,10 @@ impl Kind {
     /// Returns the call that is made only for what its batch brings to the leader.
     fn renewal() -> Kind {
         Kind::Query(fs::Query { op: Some(fs::query::Op::StatFs(fs::StatFs::default())) })
+    }
+
+    fn is_refusable(&self) -> bool {
+        matches!(self, Kind::Write(Some(_), fs::Mutation { op: Some(op) }) if request::is_refusable(op))
     }
 
     /// Returns the session under which the leader has to execute the call, if it matters.
@@ -351,10 +357,24 @@ impl Channel {
         cred: &fs::Cred,
         op: fs::mutation::Op,
     ) -> Result<fs::outcome::Result> {
-        // A commit of buffered writes that had timed out would be made again, and might be applied twice.
-        let is_lasting = request::guard_of(&op).is_some();
-        let timeout = if is_lasting { NO_TIMEOUT } else { self.shared.config.operation_timeout };
+        let timeout = self.timeout_of(&op);
         self.write_in(session, cred, op, timeout).await
+    }
+
+    /// One attempt of [`Channel::mutate_in`]. `None`: a revocation has kept it from being executed.
+    pub(crate) async fn mutate_once(
+        &self,
+        seq: MutationSeq,
+        cred: &fs::Cred,
+        op: fs::mutation::Op,
+    ) -> Result<Option<fs::outcome::Result>> {
+        let timeout = self.timeout_of(&op);
+        self.write_once(seq, cred, op, timeout).await
+    }
+
+    fn timeout_of(&self, op: &fs::mutation::Op) -> Duration {
+        // A commit of buffered writes that had timed out would be made again, and might be applied twice.
+        if request::stores_acknowledged(op) { NO_TIMEOUT } else { self.shared.config.operation_timeout }
     }
 
     /// As [`Channel::mutate_in`], without a timeout while the session lives: if the session is alive after an
@@ -375,8 +395,7 @@ impl Channel {
         seq: MutationSeq,
         op: fs::mutation::Op,
     ) -> Result<Option<fs::outcome::Result>> {
-        let (outcome, _) = self.write(&fs::Cred::root(), Some(seq), op, NO_TIMEOUT).await?;
-        Ok(Some(outcome).filter(|outcome| !is_refused(outcome)))
+        self.write_once(seq, &fs::Cred::root(), op, NO_TIMEOUT).await
     }
 
     /// Sends a mutation, and again, with all its checks, if a revocation has kept it from being executed.
@@ -384,22 +403,30 @@ impl Channel {
         &self,
         session: &Arc<Session>,
         cred: &fs::Cred,
-        mut op: fs::mutation::Op,
+        op: fs::mutation::Op,
         timeout: Duration,
     ) -> Result<fs::outcome::Result> {
-        let guard = request::guard_of(&op);
         loop {
-            // Before the checks: a revocation that they miss then keeps the mutation from being executed.
-            let seq = session.next_seq();
-            if let (Some(guard), fs::mutation::Op::Commit(commit)) = (&guard, &mut op) {
-                guard.apply(commit)?;
-            }
-
-            let (outcome, _) = self.write(cred, Some(seq), op.clone(), timeout).await?;
-            if !is_refused(&outcome) {
+            if let Some(outcome) = self.write_once(session.next_seq(), cred, op.clone(), timeout).await? {
                 return Ok(outcome);
             }
         }
+    }
+
+    /// The number is taken before the checks: a revocation that they miss then keeps the mutation from being executed.
+    async fn write_once(
+        &self,
+        seq: MutationSeq,
+        cred: &fs::Cred,
+        mut op: fs::mutation::Op,
+        timeout: Duration,
+    ) -> Result<Option<fs::outcome::Result>> {
+        if let Some(guard) = request::guard_of(&op) {
+            guard.apply_to_mutation(&mut op)?;
+        }
+
+        let (outcome, _) = self.write(cred, Some(seq), op, timeout).await?;
+        Ok(Some(outcome).filter(|outcome| !is_refused(outcome)))
     }
 
     /// Sets the callback for directories of the session whose delegation is recalled.
@@ -425,8 +452,8 @@ impl Channel {
         op: fs::mutation::Op,
         timeout: Duration,
     ) -> Result<(fs::outcome::Result, Instant)> {
-        if let Some(check) = self.shared.write_back.fence.get().filter(|_| request::is_change(&op)) {
-            check()?;
+        if request::is_refusable(&op) {
+            self.shared.write_back.check_fence(Request::current())?;
         }
         if let fs::mutation::Op::UpdateAtimes(reads) = &op {
             self.shared.leases.note_reads(reads);
@@ -454,8 +481,9 @@ impl Channel {
             let name = if matches!(kind, Kind::Query(_)) { "query" } else { "mutation" };
             let (timer, since) = (SpanTimer::begin(), Instant::now());
             let user = self.shared.traffic.user(cred);
-            let pending =
-                Pending { request: timer.request, cred: cred.clone(), user, kind, logged, deadline, reply };
+            let requester = Request::current().filter(|_| kind.is_refusable());
+            let (request, cred) = (timer.request, cred.clone());
+            let pending = Pending { request, cred, user, kind, logged, requester, deadline, reply };
             let wait = async {
                 self.queue.send(pending).await.ok()?;
                 answer.await.ok()

@@ -7,6 +7,7 @@ use cairn_proto::{Result, fs};
 
 use super::{Channel, Kind, NO_TIMEOUT, Pending};
 use crate::connection::session::{MutationSeq, Session};
+use crate::types::messages::empty_commit;
 use crate::write_back::request::Purpose;
 use crate::write_back::{ReplayLog, WriteBack};
 
@@ -53,7 +54,7 @@ impl Channel {
     /// Gives the log the outcome of a predecessor's mutation, by a commit of no file under the same number. If the mutation was
     /// applied, the namenodes return its outcome. Otherwise the number is used up, and a late copy has no effect.
     pub(crate) async fn resolve(&self, seq: MutationSeq) -> Result<()> {
-        let nothing = fs::Mutation { op: Some(fs::mutation::Op::Commit(fs::CommitExtents::default())) };
+        let nothing = fs::Mutation { op: Some(empty_commit()) };
         let logged =
             self.log().map(|log| LoggedCall { log: Arc::clone(log), purpose: None, is_inherited: true });
         let session = seq.session().id();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cairn_host::trace::RequestId;
 use cairn_proto::control::{self, Call, CallBatch, ReplyBatch};
-use cairn_proto::fs::Cred;
+use cairn_proto::fs::{Cred, outcome};
 use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_MESSAGE};
 use cairn_proto::{Cause, Error, ErrorCode, Result};
 use futures::FutureExt;
@@ -28,7 +28,9 @@ use super::transport_error;
 use super::{ChannelState, Kind, Pending, Replied, expired, is_refused};
 use crate::connection::session::{MutationSeq, Session};
 use crate::types::backoff::Backoff;
+use crate::types::messages::empty_commit;
 use crate::types::metrics::Counters;
+use crate::write_back::WriteBack;
 use session_lease::ExpiryCheck;
 
 /// Maximum number of calls sent and not answered; more wait in the queue.
@@ -79,6 +81,8 @@ struct InFlightCall {
     backoff: Backoff,
     /// Session that the last batch with this call named. The answer confirms its renewal.
     named: Option<Arc<Session>>,
+    /// The error of a change that is not sent again.
+    withdrawn: Option<Error>,
 }
 
 struct Stream {
@@ -303,6 +307,7 @@ impl StreamTask {
             retry_at: None,
             backoff: Backoff::new(),
             named: None,
+            withdrawn: None,
         };
         self.unanswered.insert(id, flight);
         self.outbox.push_back(id);
@@ -316,10 +321,14 @@ impl StreamTask {
         let mut calls = Vec::new();
         let mut bytes = 0;
         while let Some(&id) = self.outbox.front() {
-            let Some(flight) = self.unanswered.get_mut(&id) else {
+            // The caller of an overdue one has got an error, and the next sweep drops it.
+            let is_awaited =
+                |flight: &&mut InFlightCall| !flight.pending.is_overdue(now, &self.shared.patience);
+            let Some(flight) = self.unanswered.get_mut(&id).filter(is_awaited) else {
                 self.outbox.pop_front();
                 continue;
             };
+            flight.withdraw_if_fenced(&self.shared.write_back);
             let own = match &flight.pending.kind {
                 Kind::Query(_) => None,
                 kind => Some(kind.session().cloned()),
@@ -453,6 +462,7 @@ impl StreamTask {
             user,
             kind,
             logged: None,
+            requester: None,
             deadline,
             reply,
         });
@@ -477,6 +487,18 @@ impl StreamTask {
 }
 
 impl InFlightCall {
+    /// Replaces a change whose request must make none any more. The number stays: if a leader has the change, its outcome
+    /// comes back, and otherwise a copy that is still on its way has no effect.
+    fn withdraw_if_fenced(&mut self, write_back: &WriteBack) {
+        if let (Kind::Write(_, mutation), Some(request)) = (&mut self.pending.kind, self.pending.requester)
+            && self.withdrawn.is_none()
+            && let Err(error) = write_back.check_fence(Some(request))
+        {
+            mutation.op = Some(empty_commit());
+            self.withdrawn = Some(error);
+        }
+    }
+
     fn call(&self, id: u64) -> Call {
         let kind = match &self.pending.kind {
             Kind::Query(query) | Kind::SessionQuery(_, query) => control::call::Kind::Query(query.clone()),
@@ -500,6 +522,15 @@ impl InFlightCall {
     }
 
     fn finish(self, result: Result<Replied>) {
+        let result = match (self.withdrawn, result) {
+            (Some(error), Ok(Replied::Outcome(outcome::Result::Commit(done), _)))
+                if done.files.is_empty() =>
+            {
+                Err(error)
+            }
+            (_, result) => result,
+        };
+
         self.pending.log_end(match &result {
             Ok(Replied::Outcome(outcome, _)) if !is_refused(outcome) => Some(outcome),
             _ => None,

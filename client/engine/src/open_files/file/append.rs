@@ -99,12 +99,13 @@ impl File {
                 let (end, length) = (inode.attr().size, data.len() as u64);
                 let (_places, extents) = inode.store(Some(end), data).await?;
                 let lock_owner = inode.state().conditions.lock_owner.unwrap_or(0);
+                let now = inode.client.now_ns();
                 let file = fs::FileCommit {
                     target: Some(fs::file_commit::Target::Inode(inode.number())),
                     extents,
                     mode: fs::CommitMode::Append as i32,
                     lock_owner,
-                    mtime_ns: Some(inode.client.now_ns()),
+                    mtime_ns: Some(now),
                     reserved_quota: inode.reserved_quota().unwrap_or(0),
                     is_admitted,
                     ..Default::default()
@@ -112,7 +113,7 @@ impl File {
                 let _in_order = inode.committing.lock().await;
                 // The session may have ended while the bytes were on their way.
                 descriptor.check_append(&mut inode.state())?;
-                let commit = inode.client.commit_file(&cred, file, inode.client.now_ns());
+                let commit = inode.client.commit_file(&cred, file, now);
                 let (attr, offset) = Request::scope(request, commit).await?;
                 inode.learn(&attr, Source::Change);
                 inode.state().claim.note_written(end..end + length);
@@ -156,6 +157,8 @@ impl File {
         }
         let logged = client.stage(data, request).await?;
         client.reserve_bytes(length).await?;
+        client.channel.write_back().check_fence(request).inspect_err(|_| client.release(length))?;
+
         let mut offset = None;
         // The bytes are buffered before a return of the delegation starts, which then commits them.
         client.namespace.delegations.if_only_writer(self.inode(), || {

@@ -16,10 +16,13 @@ use super::commit::StartedCommit;
 use super::descriptor::Descriptor;
 use super::inode::State;
 use super::logged::Logged;
+use super::parts::appends::OtherChanges;
 use super::parts::last_write::WriteTimes;
 use super::{File, Inode};
 use crate::delegation::{BufferedFile, QueuedCommit, ReservedCommit};
 use crate::open_files::client::Client;
+use crate::write_back::fate::{CommitGuard, Content};
+use crate::write_back::order::{Change, ContentChange, Edit};
 use crate::write_back::records::Settled;
 
 /// Maximum number of spans of a commit in a reserved place. Each may be split between chunks.
@@ -93,7 +96,8 @@ impl File {
                 state.end_hold(&self.descriptor);
                 state.note_written(self);
                 state.log_change(0, true, Logged::of_request());
-                state.appends.has_other_changes = true;
+                state.appends.other_changes = OtherChanges::Open;
+                state.add_change(Edit::Truncation);
                 let buffered = state.overlay.truncate();
                 inode.recount(&mut state);
                 drop(state);
@@ -212,9 +216,22 @@ impl State {
             self.places.hold(place, Instant::now());
             self.last_write.descriptor = Some(closer.number);
         }
-        self.overlay.close(place, self.last_write.times());
+
+        let change = self.add_change(if self.appends.are_all_writes() {
+            Edit::CloseAfterAppends
+        } else {
+            Edit::Close
+        });
+        self.appends.note_closed(change);
+        self.overlay.close(place, self.last_write.times(), Some(change));
         self.overwrite_mark.reserve();
         true
+    }
+
+    /// Gives a change by the last writer its place in the order of the client's changes.
+    fn add_change(&self, edit: Edit) -> Change {
+        let content = ContentChange { inode: self.entry.attr().inode, edit };
+        self.write_back.order.lock().add(self.last_write.user, Some(content))
     }
 
     /// Ends the hold of a truncation before a change. If the descriptor is the one that was closed, only a duplicate was, and
@@ -232,12 +249,19 @@ impl State {
         let continues_rewrite = self.overwrite_mark.is_marked();
         let file = fs::FileCommit { mtime_ns, continues_rewrite, ..self.commit_of(inode, closed.extents) };
         let settles = Settled::by(&file, closed.stamp);
+
+        // Later writes to the file do not count.
+        let has_only_appends = closed.change.is_some_and(|change| change.is(Edit::CloseAfterAppends));
+        let content = if has_only_appends { Content::Appends } else { Content::Writes };
+        let guard = Some(CommitGuard { content, written_ns: time_ns, ..self.commit_guard() });
+
         let queued = QueuedCommit {
             file,
             time_ns,
             truncates: closed.truncates,
             settles,
-            guard: Some(self.commit_guard()),
+            guard,
+            change: closed.change,
         };
         Some(StartedCommit { number: closed.number, queued, cred: self.last_write.cred.clone() })
     }

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
+use super::parts::appends::OtherChanges;
 use super::{File, Inode};
 use crate::delegation::{BufferedFile, CommitPath, QueuedCommit, ReservedCommit};
 use crate::metadata_cache::inode_table::{Event, Source};
@@ -54,6 +55,7 @@ impl File {
             if self.inode.client.channel.inherited_result(Request::current()).is_some() {
                 return Ok(self.attr());
             }
+            self.inode.client.channel.write_back().check_fence(Request::current())?;
             self.inode.state().claim.note_truncated(size);
             if size == 0 && self.truncate_here() {
                 return Ok(self.attr());
@@ -200,7 +202,10 @@ impl Inode {
         state.places.is_half_rewritten |= truncates;
         let settles = Settled::by(&file, state.overlay.stamp);
         let guard = Some(state.commit_guard());
-        let queued = QueuedCommit { file, time_ns: state.last_write.time_ns, truncates, settles, guard };
+        let change =
+            truncates.then(|| state.write_back.order.lock().contents_of(self.number()).next_back()).flatten();
+        let queued =
+            QueuedCommit { file, time_ns: state.last_write.time_ns, truncates, settles, guard, change };
         Some(StartedCommit { number, queued, cred: state.last_write.cred.clone() })
     }
 
@@ -241,6 +246,7 @@ impl Inode {
                     state.overwrite_mark.settle(&commit.queued.file);
                 }
                 state.trim_log();
+                commit.queued.change.into_iter().for_each(|change| state.appends.note_stored(change));
                 state.tail.committed(&commit.queued.file, &attr);
                 state.conditions.note_committed(attr.size);
                 self.recount(&mut state);
@@ -352,7 +358,8 @@ impl State {
         self.last_write.note_commit(self.overlay.is_empty());
         if self.overlay.is_empty() {
             self.fate = None;
-            self.appends.has_other_changes = false;
+            self.appends.other_changes = OtherChanges::None;
+            self.write_back.order.lock().forget_file(self.entry.attr().inode);
         }
     }
 }
@@ -366,7 +373,9 @@ impl Client {
         file: fs::FileCommit,
         written_ns: i64,
     ) -> Result<(fs::Attr, u64)> {
-        let commit = QueuedCommit { file, time_ns: written_ns, truncates: false, settles: None, guard: None };
+        let guard = Some(self.guard_of_call(written_ns));
+        let commit =
+            QueuedCommit { file, time_ns: written_ns, truncates: false, settles: None, guard, change: None };
         self.send_commit(cred, commit, None).await
     }
 

@@ -182,6 +182,7 @@ impl Inode {
 
     /// As [`Inode::abandon`], also if there are no uncommitted writes.
     pub(super) fn lose_writes(&self, mut state: MutexGuard<'_, State>, error: Error) {
+        state.write_back.lose_contents_of(self.number, &error);
         self.drop_writes(&mut state);
         // Of the chunks written to, only committed bytes still have to be synced.
         state.durability.unsynced.clear();

@@ -74,6 +74,7 @@ impl State {
             tiering,
             is_delegated,
             truncates,
+            user: is_delegated.then_some(self.last_write.user),
         };
         self.overlay.stamp = log.write(write, bytes, request);
     }

@@ -62,6 +62,10 @@ impl BufferedFile for Inode {
         }
         record.apply(Event::Settle);
         drop(record);
+        if let Some(fate) = state.fate.as_ref().filter(|_| is_ahead) {
+            // Commits that are queued behind the lost operation rest on it.
+            fate.lose(error.clone());
+        }
         if is_dirty || is_ahead {
             self.revoke_writes(state, error.clone());
         }

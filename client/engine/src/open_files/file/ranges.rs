@@ -11,6 +11,7 @@ use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
 use crate::write_back::Request;
+use crate::write_back::request::guarded;
 
 impl File {
     /// Makes a range read as zeros and frees its space, after all earlier writes. `grow`: a file that ends
@@ -25,14 +26,16 @@ impl File {
                 file.mark_overwrite(offset).await?;
                 let mut cleared = inode.client.channel.inherited_result(request).unwrap_or(0);
                 while cleared < length {
+                    let now = inode.client.now_ns();
                     let ask = fs::ClearRange {
                         inode: inode.number(),
                         offset: offset.saturating_add(cleared),
                         length: length - cleared,
                         size: grow.then(|| offset.saturating_add(length)),
-                        mtime_ns: Some(inode.client.now_ns()),
+                        mtime_ns: Some(now),
                     };
                     let step = inode.client.change_range(&cred, fs::mutation::Op::ClearRange(ask));
+                    let step = guarded(Some(inode.client.guard_of_call(now)), step);
                     let (attr, done) = Request::step(request, cleared, step).await?;
                     inode.learn(&attr, Source::Change);
                     if done == 0 {
@@ -71,17 +74,19 @@ impl File {
                 target.mark_overwrite(to_offset).await?;
                 let mut cloned = 0;
                 while cloned < length {
+                    let now = to.client.now_ns();
                     let ask = fs::CloneRange {
                         source: from.number(),
                         source_offset: offset.saturating_add(cloned),
                         length: length - cloned,
                         target: Some(fs::clone_range::Target::Inode(to.number())),
                         offset: to_offset.saturating_add(cloned),
-                        mtime_ns: Some(to.client.now_ns()),
+                        mtime_ns: Some(now),
                         whole: false,
                         refuses_rewrite: false,
                     };
                     let step = to.client.change_range(&cred, fs::mutation::Op::CloneRange(ask));
+                    let step = guarded(Some(to.client.guard_of_call(now)), step);
                     match Request::step(request, cloned, step).await {
                         Ok((_, 0)) => break,
                         Ok((attr, done)) => {
@@ -112,14 +117,15 @@ impl File {
             owned(async move {
                 inode.commit_all().await?;
                 let _in_order = inode.committing.lock().await;
+                let now = inode.client.now_ns();
                 // A commit never shortens a file, so this cannot cut off a concurrent append of another client.
                 let grow = fs::FileCommit {
                     target: Some(fs::file_commit::Target::Inode(inode.number())),
                     size,
-                    mtime_ns: Some(inode.client.now_ns()),
+                    mtime_ns: Some(now),
                     ..Default::default()
                 };
-                let commit = inode.client.commit_file(&cred, grow, inode.client.now_ns());
+                let commit = inode.client.commit_file(&cred, grow, now);
                 let (attr, _) = Request::scope(request, commit).await?;
                 inode.learn(&attr, Source::Change);
                 if size == Some(attr.size) {

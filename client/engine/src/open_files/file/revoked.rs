@@ -4,13 +4,15 @@ use cairn_proto::Error;
 
 use super::Inode;
 use super::inode::State;
+use crate::open_files::client::Client;
 use crate::write_back::fate::{CommitGuard, Content, Fate};
 
 impl State {
     /// Returns the guard for a commit of the present writes.
     pub(super) fn commit_guard(&mut self) -> CommitGuard {
         let content = if self.appends.are_all_writes() { Content::Appends } else { Content::Writes };
-        CommitGuard { fate: self.fate.get_or_insert_default().clone(), content }
+        let fate = self.fate.get_or_insert_default().clone();
+        CommitGuard { fate, content, written_ns: self.last_write.time_ns }
     }
 
     /// Whether no revocation concerns the present writes.
@@ -20,6 +22,14 @@ impl State {
 
     fn fate_of_writes(&mut self) -> Option<&Fate> {
         (!self.overlay.is_empty()).then(|| &*self.fate.get_or_insert_default())
+    }
+}
+
+impl Client {
+    /// Returns the guard for a change of content whose caller waits for it, perhaps through an outage.
+    pub(super) fn guard_of_call(&self, written_ns: i64) -> CommitGuard {
+        let fate = self.channel.write_back().fate_of_calls.lock().clone();
+        CommitGuard { fate, content: Content::Call, written_ns }
     }
 }
 

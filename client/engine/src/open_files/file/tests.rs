@@ -424,7 +424,7 @@ async fn the_writes_of_a_mount_outlast_an_outage_that_is_longer_than_the_timeout
     let (group, datanodes) = small_cluster().await;
     let (operation_timeout, stall_timeout) = (Duration::from_secs(2), Duration::from_millis(200));
     let cluster = connect(&group, Config { operation_timeout, stall_timeout, ..Config::default() }).await;
-    cluster.keep_losses(|_, _| {});
+    cluster.keep_losses(());
     let file = make(&cluster, "f").await;
     file.write_at(0, Bytes::from_static(b"kept")).await.unwrap();
     set_fault(&datanodes, FaultMode::Frozen);

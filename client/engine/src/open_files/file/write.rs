@@ -15,6 +15,7 @@ use super::commit::owned;
 use super::inode::State;
 use super::logged::Logged;
 use super::mapped::may_pass;
+use super::parts::appends::OtherChanges;
 use super::parts::in_flight::{InFlight, backlog};
 use super::parts::overlay::PendingAppend;
 use super::{File, Inode};
@@ -198,7 +199,7 @@ impl File {
                         inode.client.release(length);
                         return Err(error);
                     }
-                    state.appends.has_other_changes = true;
+                    state.appends.other_changes = OtherChanges::Open;
                     return Ok(self.buffer_locked(state, at, piece, logged, promise));
                 }
             }
@@ -439,6 +440,7 @@ impl State {
     pub(super) fn note_written(&mut self, file: &File) -> bool {
         let now = file.inode.client.now_ns();
         self.entry.lock().change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
+        self.last_write.user = file.user;
         self.last_write.record(&file.cred, file.descriptor.number, now)
     }
 }

@@ -52,20 +52,26 @@ impl StreamTask {
             session.id() == revocations.session && session.revocations() < revocations.count
         };
         let Some(session) = self.shared.live_session().filter(is_news) else { return };
-        if revocations.is_acknowledged {
-            // By the process whose session this one continues.
-            return session.acknowledge_revocations(revocations.count);
-        }
 
         let shared = Arc::clone(&self.shared);
         let [Some(own), Some(user)] = shared.on_revoked.each_ref().map(OnceLock::get) else {
-            return self.expire(Some(session));
+            // A replay goes on if nothing was taken, or the process whose session it continues has handled that.
+            return match revocations.is_acknowledged {
+                true => session.acknowledge_revocations(revocations.count),
+                false => self.expire(Some(session)),
+            };
         };
-        tracing::warn!(
-            session = session.id(),
-            locks = revocations.locks.len(),
-            "session resumed: other clients have taken delegations, reserved quota or locks while it was silent"
-        );
+        match revocations.is_acknowledged {
+            true => tracing::info!(
+                session = session.id(),
+                "session resumed after a lapse: nothing was taken from it"
+            ),
+            false => tracing::warn!(
+                session = session.id(),
+                locks = revocations.locks.len(),
+                "session resumed: other clients have taken delegations, reserved quota or locks while it was silent"
+            ),
+        }
         own(revocations);
         user(revocations);
         session.acknowledge_revocations(revocations.count);

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 pub(crate) struct LastWrite {
     /// Before the first write, those of the first open.
     pub(crate) cred: fs::Cred,
+    /// For whom its file was opened.
+    pub(crate) user: u32,
     pub(crate) descriptor: Option<u64>,
     pub(crate) time_ns: i64,
     uncommitted: Option<Uncommitted>,
@@ -29,7 +31,7 @@ pub(crate) struct WriteTimes {
 
 impl LastWrite {
     pub(crate) fn new(cred: fs::Cred) -> LastWrite {
-        LastWrite { cred, descriptor: None, time_ns: 0, uncommitted: None }
+        LastWrite { user: cred.uid, cred, descriptor: None, time_ns: 0, uncommitted: None }
     }
 
     /// Records a change. Returns whether it is the only uncommitted one.

@@ -14,7 +14,7 @@ async fn hard_client(group: &Group) -> Cluster {
         if let Ok(cluster) =
             Cluster::connect(Config { namenodes, operation_timeout: TIMEOUT, ..config.clone() }).await
         {
-            cluster.keep_losses(|_, _| {});
+            cluster.keep_losses(());
             cluster.set_recovery(Recovery::Hard);
             return cluster;
         }

@@ -55,7 +55,7 @@ async fn fenced_changes_get_eio_after_session_expiry() {
     let (group, _datanodes, cluster, file) = one_file().await;
     let (expired, is_expired) = tokio::sync::watch::channel(false);
     cluster.on_session_lost(move |_| _ = expired.send(true));
-    cluster.fence_changes(move || if *is_expired.borrow() { Err(ErrorCode::Io.into()) } else { Ok(()) });
+    cluster.fence_changes(move |_| if *is_expired.borrow() { Err(ErrorCode::Io.into()) } else { Ok(()) });
     file.append(Bytes::from_static(b"committed")).await.unwrap();
     group.expire(group.seen().last().unwrap().0, Vec::new());
     assert_eq!(code(file.truncate(1).await), ErrorCode::SessionExpired);

@@ -6,6 +6,7 @@ use cairn_proto::limits::MAX_PAYLOAD;
 use super::{Content, Overlay, extents_in, push_merged};
 use crate::data_path::write::ChunkRange;
 use crate::open_files::file::parts::last_write::WriteTimes;
+use crate::write_back::order::Change;
 
 /// The commit of a close.
 #[derive(Debug, Default)]
@@ -17,6 +18,7 @@ pub(crate) struct ClosedCommit {
     /// Stamp of its last change in the replay log.
     pub(crate) stamp: u64,
     pub(crate) times: WriteTimes,
+    pub(crate) change: Option<Change>,
     pub(crate) extents: Vec<fs::Extent>,
     missing: Vec<Missing>,
 }
@@ -39,7 +41,7 @@ impl ClosedCommit {
 
 impl Overlay {
     /// Starts a commit for `place` of all changes that no other commit has, whether their bytes are placed or not.
-    pub(crate) fn close(&mut self, place: u64, times: WriteTimes) {
+    pub(crate) fn close(&mut self, place: u64, times: WriteTimes, change: Option<Change>) {
         debug_assert!(self.closed.back().is_none_or(|last| last.place <= place), "places are in order");
         self.unsent = self.start_appends(MAX_PAYLOAD);
         let number = self.begin_commit();
@@ -49,6 +51,7 @@ impl Overlay {
             truncates: self.truncates(number),
             stamp: self.stamp,
             times,
+            change,
             ..Default::default()
         };
         for (&file_offset, span) in self.spans.iter_mut().filter(|(_, span)| span.commit.is_none()) {

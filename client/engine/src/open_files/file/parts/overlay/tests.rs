@@ -76,7 +76,7 @@ impl TestFile {
             }
             Step::Close if self.committing.is_empty() && self.overlay.needs_commit() => {
                 self.places += 1;
-                self.overlay.close(self.places, Default::default());
+                self.overlay.close(self.places, Default::default(), None);
                 self.closed.push_back((self.places, self.model.clone()));
             }
             Step::StartCommit(_) | Step::Close => {}
