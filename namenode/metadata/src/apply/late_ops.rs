@@ -43,9 +43,7 @@ pub(super) fn admit(batch: &mut Batch, sender: &Sender, delegated_op: &Delegated
     for at in entries {
         confinement::require(batch, at.inode)?;
         let mut directory = late.unchanged(batch, at.inode)?;
-        let is_revoked = revocation::revocation_of(&directory, sender.session).is_some();
-        if directory.delegated_to != sender.session && is_revoked && sender.record.may_regain {
-            directory.delegated_to = sender.session;
+        if sender.record.may_regain && revocation::regain(&mut directory, sender.session) {
             batch.set_inode(at.inode, &directory);
         }
 

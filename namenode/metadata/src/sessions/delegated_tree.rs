@@ -20,7 +20,7 @@ use crate::data::tail;
 use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, SEARCH, SETGID, SETUID, permits};
 use crate::namespace::system_dirs;
-use crate::sessions::{delegated_file, delegation};
+use crate::sessions::{delegated_file, delegation, revocation};
 use crate::snapshot::{lock, mirror};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -79,8 +79,7 @@ pub(crate) fn delegate(
     delegation::note_user(batch, cred, session, quota)?;
     for (id, mut inode) in directories {
         (inode.delegated_to, inode.delegated_quota) = (session, quota);
-        // Whoever had it revoked knows an older content than this session does.
-        inode.revoked = None;
+        revocation::note_delegation(batch.meta.feature_level, &mut inode);
         batch.set_inode(id, &inode);
     }
     batch.changed_inodes.extend(files);

@@ -97,6 +97,27 @@ pub(crate) fn revocation_of(directory: &Inode, session: u64) -> Option<RevokedDe
     directory.revoked.as_deref().copied().filter(|revoked| revoked.session == session)
 }
 
+/// Updates the record of a revocation in a directory that is delegated anew.
+pub(crate) fn note_delegation(feature_level: u32, directory: &mut Inode) {
+    // The rules of 0.5.0 would miss changes with the times of the new holder's clock, so they bar the directory.
+    let holder = directory.delegated_to;
+    let earlier =
+        directory.revoked.take().filter(|revoked| revoked.session != holder && feature_level >= LEVEL_0_6);
+    directory.revoked = earlier.map(|revoked| Box::new(RevokedDelegation { version: 0, ..*revoked }));
+}
+
+/// Delegates a directory to a session again, if it was revoked from that one. Returns whether it was.
+pub(crate) fn regain(directory: &mut Inode, session: u64) -> bool {
+    let Some(revoked) = revocation_of(directory, session).filter(|_| directory.delegated_to != session)
+    else {
+        return false;
+    };
+
+    directory.delegated_to = session;
+    directory.revoked = Some(Box::new(RevokedDelegation { version: directory.version, ..revoked }));
+    true
+}
+
 /// Whether a directory takes no further operations of the session (`apply::late_ops_0_5`).
 pub(crate) fn is_barred(directory: &Inode, session: u64) -> bool {
     revocation_of(directory, session).is_some_and(|revoked| revoked.version == 0)

@@ -1,6 +1,10 @@
+//! Revocations, and the rules for the operations of a client that does not say which are late.
+
 use cairn_proto::fs::{GetLock, LockKind, LockMode, LockRange, Revocations, RevokeState, SetLock};
 
 use super::*;
+
+mod late_ops;
 
 /// The session of a [`DelegatedDir`], with a client that says which revocations it knows.
 struct Silent {
@@ -13,8 +17,12 @@ struct Silent {
 impl Silent {
     /// Has the files `a` and `b` in `d`.
     fn new() -> Silent {
+        Silent::at_level(FEATURE_LEVEL)
+    }
+
+    fn at_level(level: u32) -> Silent {
         let mut dir = DelegatedDir::new();
-        dir.cluster.leader(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL })).unwrap();
+        dir.cluster.leader(Op::RaiseFeatureLevel(RaiseFeatureLevel { level })).unwrap();
         // The session's operations are older than any revocation.
         dir.time_ns = 0;
         dir.create("a");
