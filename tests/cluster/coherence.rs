@@ -142,7 +142,7 @@ fn a_change_under_an_open_file_is_seen_though_its_time_was_put_back(mounts: &Two
 }
 
 /// Runs `work` in a thread with the credentials of another user, who is only in this group.
-fn as_user<T: Send>(id: libc::c_long, group: libc::c_long, work: impl FnOnce() -> T + Send) -> T {
+pub fn as_user<T: Send>(id: libc::c_long, group: libc::c_long, work: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| {
         let thread = scope.spawn(|| {
             // SAFETY: the bare system calls take numbers only, and concern this thread alone.

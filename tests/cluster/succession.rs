@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, chown};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,18 +13,22 @@ use std::time::Duration;
 use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;
 
+use crate::coherence::as_user;
 use crate::kernel_caches::Mapping;
 use crate::mounting::{can_mount, unmount};
 use crate::prerequisites::has_linux;
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, open, wait_until};
 
+mod blocked_users;
 mod directories;
 mod replay;
 
 /// So long that a successor which waited for the lease would fail the test.
 const LONG_LEASE: &str = "120";
 const SHORT_LEASE: &str = "6";
+/// A user who loses changes, and is blocked.
+const LOSER: u32 = 1001;
 
 /// A cluster with an ordinary mount, and one whose process is replaced.
 pub struct Mounts {
@@ -128,6 +132,18 @@ impl Drop for Mounts {
         let _ = Command::new("umount").args(["-f", "-l", "-c", "-i", text(&self.point)]).output();
         crate::two_mounts::detach(&self.point);
     }
+}
+
+fn can_act_as_others() -> bool {
+    let is_root = nix::unistd::geteuid().is_root();
+    if !is_root {
+        eprintln!("skipped: only root can act as other users");
+    }
+    is_root
+}
+
+fn as_loser<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    as_user(LOSER.into(), LOSER.into(), work)
 }
 
 /// Whether the kernel repeats the calls that are under way at a crash. Older ones fail them.
@@ -353,16 +369,27 @@ fn a_crash_that_loses_writes_ends_all_descriptors() {
 
 #[test]
 fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
-    let Some(mounts) = Mounts::kept(SHORT_LEASE) else { return };
+    let Some(mounts) = can_act_as_others().then(|| Mounts::kept(SHORT_LEASE)).flatten() else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
     fs::create_dir(point.join("own")).unwrap();
     let log = synced(&point.join("own/log"), "intact");
     drop(["own/closed", "own/cut", "own/tagged", "own/other"].map(|name| synced(&point.join(name), "old")));
+    for name in ["own", "own/closed", "own/cut", "own/tagged"] {
+        chown(point.join(name), Some(LOSER), None).unwrap();
+    }
     get_grant_for_rewrites(&point.join("own"));
+    // The newcomers are of another user, who is not blocked.
     mounts.lose(|| {
-        ["own/closed", "own/cut"].iter().try_for_each(|name| fs::write(point.join(name), "newer"))?;
-        rustix::fs::setxattr(point.join("own/tagged"), "user.tag", b"new", rustix::fs::XattrFlags::empty())?;
-        fs::create_dir(point.join("own/first"))
+        as_loser(|| {
+            ["own/closed", "own/cut"].iter().try_for_each(|name| fs::write(point.join(name), "newer"))?;
+            rustix::fs::setxattr(
+                point.join("own/tagged"),
+                "user.tag",
+                b"new",
+                rustix::fs::XattrFlags::empty(),
+            )?;
+            fs::create_dir(point.join("own/first"))
+        })
     });
     assert_eq!(cluster.ok(&["cat", "/own/closed"]), "old");
     assert_eq!(mounts.newcomer("sync own"), None);
