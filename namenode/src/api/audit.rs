@@ -19,6 +19,21 @@ struct Change {
     operation: &'static str,
     source: Operand,
     target: Operand,
+    /// The place of its operation in a series of delegated ones.
+    index: usize,
+}
+
+impl Change {
+    /// Whether the command with this outcome has made the change.
+    fn is_made(&self, outcome: &Outcome) -> bool {
+        match &outcome.result {
+            Some(outcome::Result::Error(_)) => false,
+            Some(outcome::Result::DelegatedOps(series)) => {
+                series.outcomes.get(self.index).is_some_and(|own| self.is_made(own))
+            }
+            _ => true,
+        }
+    }
 }
 
 /// What a change is about.
@@ -44,8 +59,11 @@ impl AuditEntry {
         let op = command.mutation.as_ref()?.op.as_ref()?;
         let changes = match op {
             mutation::Op::ApplyDelegatedOps(request) => {
-                let ops = request.ops.iter().filter_map(|op| op.mutation.as_ref()?.op.as_ref());
-                ops.flat_map(changes).collect()
+                let ops = request.ops.iter().map(|op| op.mutation.as_ref()?.op.as_ref());
+                let at = |index| move |change| Change { index, ..change };
+                ops.enumerate()
+                    .flat_map(|(index, op)| op.into_iter().flat_map(changes).map(at(index)))
+                    .collect()
             }
             op => changes(op),
         };
@@ -56,7 +74,6 @@ impl AuditEntry {
     /// Logs the entry. `view` shows the state after the change.
     pub fn log(&self, view: &dyn View, outcome: &Outcome) {
         let session = records::session(view, self.session).ok().flatten().unwrap_or_default();
-        let allowed = !matches!(outcome.result, Some(outcome::Result::Error(_)));
         let text = |operand: &Operand| match (operand, &outcome.result) {
             (Operand::Path(Some(at)), _) => path_of(view, at),
             (Operand::Text(text), _) => text.clone(),
@@ -65,10 +82,10 @@ impl AuditEntry {
             }
             _ => String::new(),
         };
-        for Change { operation, source, target } in &self.changes {
+        for change @ Change { operation, source, target, .. } in &self.changes {
             tracing::info!(
                 target: "audit",
-                allowed,
+                allowed = change.is_made(outcome),
                 uid = self.uid,
                 client = session.client,
                 owner = session.owner,
@@ -107,7 +124,7 @@ fn limits<const N: usize>(limits: [(&str, Option<u64>, bool); N]) -> String {
 fn changes(op: &mutation::Op) -> Vec<Change> {
     use Operand::{Path, Text};
     use mutation::Op;
-    let change = |operation, source, target| vec![Change { operation, source, target }];
+    let change = |operation, source, target| vec![Change { operation, source, target, index: 0 }];
     let one = |operation, at: &Option<NodeRef>| change(operation, Path(at.clone()), Path(None));
     let two = |operation, from: &Option<NodeRef>, to: &Option<NodeRef>| {
         change(operation, Path(from.clone()), Path(to.clone()))
@@ -217,7 +234,9 @@ fn changes(op: &mutation::Op) -> Vec<Change> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_proto::fs::{ApplyDelegatedOps, Cred, DelegatedOp, Mkdir, Mutation, Unlink};
+    use cairn_proto::fs::{
+        ApplyDelegatedOps, Cred, DelegatedOp, DelegatedOpsOutcome, Mkdir, Mutation, Unlink,
+    };
 
     use super::*;
 
@@ -236,6 +255,17 @@ mod tests {
         let entry = AuditEntry::of(&command(mutation::Op::ApplyDelegatedOps(ops))).unwrap();
         let operations: Vec<_> = entry.changes.iter().map(|change| change.operation).collect();
         assert_eq!((entry.uid, operations), (7, vec!["mkdir", "unlink"]));
+
+        let results =
+            [outcome::Result::Nothing(Default::default()), outcome::Result::Error(Default::default())];
+        let outcomes = Vec::from(results.map(|result| Outcome { result: Some(result) }));
+        let series = outcome::Result::DelegatedOps(DelegatedOpsOutcome { outcomes, must_return: false });
+        let outcome = Outcome { result: Some(series) };
+        assert_eq!(
+            Vec::from_iter(entry.changes.iter().map(|change| change.is_made(&outcome))),
+            [true, false]
+        );
+
         assert!(AuditEntry::of(&command(mutation::Op::Allocate(Default::default()))).is_none());
     }
 }
