@@ -8,6 +8,7 @@ use super::Inode;
 use super::inode::State;
 use super::parts::overwrite_mark::Author;
 use crate::write_back::errseq::ErrSeqCursor;
+use crate::write_back::{Call, Verdict, verdict};
 
 /// The error cursors of one descriptor. Clones share them.
 #[derive(Clone)]
@@ -26,6 +27,17 @@ pub(crate) struct Descriptor {
     pub(super) sessions_lost: Option<u64>,
     /// See [`File::written_by`](super::File::written_by).
     pub(super) author: Author,
+}
+
+impl State {
+    /// Fails if the file has a loss that fails its descriptors. A write that has waited through the outage must not be stored:
+    /// its program gets that error.
+    fn check_usable(&self) -> Result<()> {
+        match self.write_back.losses.of(self.entry.attr().inode) {
+            Some(loss) if verdict(loss.cause, Call::Use, true) != Verdict::Works => Err(loss.error),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Descriptor {
@@ -66,7 +78,8 @@ impl Descriptor {
         if self.sessions_lost.is_some_and(|lost| lost != inode.client.channel.sessions_lost()) {
             return Err(ErrorCode::SessionExpired.because("cached writes were lost with their session"));
         }
-        self.check_offsets(state)
+        self.check_offsets(state)?;
+        state.check_usable()
     }
 
     /// Fails if changes of the file were lost with its delegation since it was opened. The program's offsets rest on
@@ -82,12 +95,14 @@ impl Descriptor {
     pub(super) fn check_append(&self, state: &mut State) -> Result<()> {
         self.check_offsets(state).or_else(|error| {
             self.rejected.check_and_advance(&mut state.losses).map_or(Ok(()), |_| Err(error))
-        })
+        })?;
+        state.check_usable()
     }
 
     /// Returns whether the next append has to report a loss. The file may have been delegated again since.
     pub(super) fn has_append_error(&self, state: &State) -> bool {
         self.has_quota_error(state)
+            || state.check_usable().is_err()
             || (self.since_open.is_revoked(&state.losses) && self.rejected.check(&state.losses).is_some())
     }
 
