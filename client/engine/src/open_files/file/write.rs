@@ -20,6 +20,7 @@ use super::parts::in_flight::{InFlight, backlog};
 use super::parts::overlay::PendingAppend;
 use super::{File, Inode};
 use crate::connection::channel::NO_TIMEOUT;
+use crate::connection::traffic::current_user;
 use crate::data_path::write::{Append, ChunkRange, FilePosition, Lane, LaneKey, Promise, UnplacedCommit};
 use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
@@ -440,7 +441,10 @@ impl State {
     pub(super) fn note_written(&mut self, file: &File) -> bool {
         let now = file.inode.client.now_ns();
         self.entry.lock().change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
-        self.last_write.user = file.user;
+
+        // The kernel writes pages back in nobody's name.
+        self.last_write.user =
+            current_user().filter(|_| !file.descriptor.writes_pages()).unwrap_or(file.user);
         self.last_write.record(&file.cred, file.descriptor.number, now)
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 pub(crate) struct LastWrite {
     /// Before the first write, those of the first open.
     pub(crate) cred: fs::Cred,
-    /// For whom its file was opened.
+    /// Who is blocked if a truncation or a close with this write is lost.
     pub(crate) user: u32,
     pub(crate) descriptor: Option<u64>,
     pub(crate) time_ns: i64,
