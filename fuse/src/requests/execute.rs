@@ -398,7 +398,7 @@ async fn reply(
             mount.releasedir(handle);
             Reply::Empty
         }
-        SyncFs => done(Box::pin(mount.sync_all()).await?),
+        SyncFs => done(Box::pin(mount.sync_all()).await.and(mount.check_unblocked(caller))?),
         StatFs => Reply::Space(mount.statfs(inode).await?),
         SetXattr { name, value, .. } if name == ACCEPT_LOSS => match value.is_empty() {
             true => done(mount.accept_loss(caller, inode).await?),
