@@ -158,7 +158,11 @@ fn check_state(cluster: &Cluster, point: &Path) {
 
 /// Returns a client with the key that `make.sh` has made.
 fn s3_client(cluster: &Cluster) -> S3 {
-    let key = fs::read_to_string(cluster.dir().join("s3-key")).unwrap();
+    s3_client_with(cluster, "s3-key")
+}
+
+fn s3_client_with(cluster: &Cluster, key_file: &str) -> S3 {
+    let key = fs::read_to_string(cluster.dir().join(key_file)).unwrap();
     let (id, secret) = key.trim().split_once(':').unwrap();
     let nodes: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"])).unwrap();
     let gateway = nodes["nodes"].as_array().unwrap().iter().find(|node| node["name"] == "s3-1").unwrap();
@@ -341,6 +345,73 @@ fn the_stored_cluster_of_3906967_opens_whole() {
     check_aging(&cluster, &point);
 
     check_parity(&cluster, &point, "dn3");
+    drop(cluster);
+    fs::remove_dir(&point).expect("the mount point is free again");
+}
+
+/// Checks what `make.sh` stores since version 0.5.0.
+fn check_state_of_0_5(cluster: &Cluster) {
+    for (line, cause) in [
+        ("snapshot rm /locked/below safe", "is locked until"),
+        ("mv /locked /moved", "locked snapshot"),
+        ("snapshot schedule /scheduled --off", "locks its snapshots"),
+    ] {
+        let refusal = cluster.fails(&Vec::from_iter(line.split(' ')));
+        assert!(refusal.contains(cause), "{line}: {refusal}");
+    }
+
+    let limited = s3_client_with(cluster, "s3-limited-key");
+    assert_eq!(limited.get("/bucket/a/b.txt").ok().text(), "hello");
+    assert_eq!(limited.get("/marked/overwritten").status, 403);
+    assert_eq!(limited.send("PUT", "/bucket/new", &[], b"").status, 403);
+}
+
+/// Restores a removed tree with its quota, its schedule and its empty file.
+fn check_removed_tree(cluster: &Cluster, point: &Path) {
+    cluster.ok(&["trash", "restore", "/whole"]);
+
+    assert_eq!(fs::read_to_string(point.join("whole/limited/new")).unwrap(), "new 0\n".repeat(100));
+    assert_eq!(fs::read(point.join("whole/empty")).unwrap(), b"");
+    check_line(cluster, &["quota", "ls"], &["88", "/whole/limited"]);
+    check_line(cluster, &["snapshot", "schedule"], &["/whole/limited", "9"]);
+}
+
+/// Uses the directory that was revoked from a silent mount, before and after the end of that mount's session.
+fn check_revoked_session(cluster: &Cluster, point: &Path) {
+    let silent = Path::new("/mnt/silent");
+    fs::rename(point.join("revoked/other"), point.join("revoked/renamed")).unwrap();
+
+    cluster.ok(&["sessions", "end", &cluster.session_of(silent)["session"].to_string()]);
+    cluster.wait_for("the end of the session", |_| cluster.session_of(silent).is_null());
+
+    cluster.ok(&["stat", "/revoked/f", "/revoked/renamed"]);
+    cluster.ok(&["rm", "-r", "/revoked"]);
+}
+
+#[test]
+fn the_stored_cluster_of_77ca5ea_opens_whole() {
+    if !can_open() {
+        return;
+    }
+    let etag = "b2e8beec7863e014502e94370caeae82-1";
+    let (cluster, point) = open("77ca5ea");
+    check_state(&cluster, &point);
+    check_objects(&cluster);
+    check_state_of_0_2(&cluster);
+    check_state_of_0_3(&cluster, etag);
+    check_state_of_0_4(&cluster);
+    check_state_of_0_5(&cluster);
+    // The features of version 0.5.0 need no later feature level.
+    cluster.ok(&["snapshot", "lock", "/snap", "first", "--for", "1h"]);
+
+    cluster.wait_for("all namenodes", all_reachable);
+    finalize(&cluster, 13, 10);
+    check_state_of_0_5(&cluster);
+    check_removed_names(&cluster, &point);
+    check_removed_tree(&cluster, &point);
+    check_revoked_session(&cluster, &point);
+
+    check_parity(&cluster, &point, "dn2");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }
