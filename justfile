@@ -48,10 +48,10 @@ verify-all: verify semver stress-tests
     just kernels
     just conformance all
 
-# Checks that cairn-client is compatible with release 0.4.0. Needs cargo-semver-checks and the whole history.
+# Checks that cairn-client is compatible with release 0.5.0. Needs cargo-semver-checks and the whole history.
 semver:
-    # Without the release type, the step from 0.4 to 0.5 would permit any change.
-    cargo semver-checks --package cairn-client --baseline-rev 3906967 --release-type minor
+    # Without the release type, the step from 0.5 to 0.6 would permit any change.
+    cargo semver-checks --package cairn-client --baseline-rev 77ca5ea --release-type minor
 
 # The tests to run before a commit: the README's second command.
 quick-tests:

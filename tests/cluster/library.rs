@@ -27,6 +27,8 @@ mod of_3ac985c;
 #[expect(deprecated)]
 #[path = "../../client/tests/released/first_release.rs"]
 mod of_6729d0d;
+#[path = "../../client/tests/released/77ca5ea/program.rs"]
+mod of_77ca5ea;
 #[expect(dead_code, reason = "its `main` takes the arguments of the process")]
 #[path = "../../client/tests/released/c4d9b22/program.rs"]
 mod of_c4d9b22;
@@ -74,6 +76,7 @@ fn programs_written_for_earlier_releases_of_the_library_work() {
     assert_eq!(cluster.ok(&["cat", "/d/report"]), "one\ntwo\nthree\n");
     runtime.block_on(of_3ac985c::run(address.clone())).unwrap();
     runtime.block_on(of_3906967::run(address.clone())).unwrap();
+    runtime.block_on(of_77ca5ea::run(address.clone())).unwrap();
 
     let config = Config { namenodes: vec![address.clone()], ..Config::default() };
     let files = runtime.block_on(FileSystem::connect(config, &User::root())).unwrap();

@@ -58,3 +58,8 @@ mod of_3ac985c {
 mod of_3906967 {
     mod program;
 }
+
+#[path = "77ca5ea"]
+mod of_77ca5ea {
+    mod program;
+}
