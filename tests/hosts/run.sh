@@ -6,7 +6,7 @@
 #   CAIRN_RELEASED_DEB   the package to upgrade from; else that of each release since 0.2.0, whose build needs cargo-deb
 #                        and the whole history
 set -euo pipefail
-releases="c4d9b22 3ac985c 3906967"
+releases="c4d9b22 3ac985c 3906967 77ca5ea"
 here=$(dirname "$(realpath "$0")")
 checkout=$here/../..
 built=$(realpath -m "${CARGO_TARGET_DIR:-$checkout/target}/hosts")

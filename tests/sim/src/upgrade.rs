@@ -13,7 +13,7 @@ use crate::event;
 use crate::history::History;
 
 /// The feature levels of the releases (`docs/upgrading.md`).
-pub const RELEASED_LEVELS: [u32; 5] = [0, 9, 10, 11, 12];
+pub const RELEASED_LEVELS: [u32; 6] = [0, 9, 10, 11, 12, 13];
 
 /// Finalizes the upgrade as an administrator would: after `delay`, and again until all namenodes take part.
 pub async fn run(delay: Duration, config: Config, history: Arc<History>) {
