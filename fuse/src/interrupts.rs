@@ -266,6 +266,13 @@ impl Interrupts {
         }
     }
 
+    /// Returns for how long the oldest request has waited. Programs wait for locks on purpose, so these do not count.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        let requests = self.requests.lock();
+        let unwanted = requests.waiting.values().filter(|waiting| waiting.kind != RequestKind::LockWait);
+        unwanted.map(|waiting| waiting.since.elapsed()).max().unwrap_or_default()
+    }
+
     /// Ends the waits for locks, without an answer to their programs.
     pub(crate) fn pass_on_lock_waits(&self) {
         self.requests

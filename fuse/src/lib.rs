@@ -43,6 +43,7 @@ mod root_path;
 mod snapshot_times;
 mod sparse;
 mod succession;
+mod waits;
 
 /// Limits of a mount, as `docs/limits.md` lists them.
 pub mod limits {
@@ -63,3 +64,4 @@ pub use request_timeout::max_request_duration;
 pub use succession::KEPT_FILES;
 pub use succession::leave::Leaving;
 pub use succession::resume::{Claim, Inheritance};
+pub use waits::{Wait, Waits};

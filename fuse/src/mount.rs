@@ -39,6 +39,7 @@ use crate::succession::entries::MountEntry;
 use crate::succession::leave::Leaving;
 use crate::succession::ledger::Ledger;
 use crate::succession::replay_memory::{log_bytes, new_log};
+use crate::waits::Waits;
 
 /// Mounts `cluster`, and returns as soon as the mount exists. Requests that have to wait run on the caller's runtime, which
 /// must live as long as the mount.
@@ -132,6 +133,7 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
     cairn_host::spawn(age_dentries(Arc::downgrade(&mount)));
     cairn_host::spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     cairn_host::spawn(report_atimes(Arc::downgrade(&mount)));
+    cairn_host::spawn(Waits(Arc::downgrade(&mount)).log());
     if let Some(within) = mount.requests.timeout.max_duration() {
         mount.requests.timeout.warn_if_below(mount.cluster.operation_timeout());
         cairn_host::spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
@@ -243,6 +245,11 @@ impl MountHandle {
     /// Returns the status and metrics of the mount, for the HTTP server.
     pub fn status_source(&self) -> Arc<dyn StatusSource> {
         Arc::new(HttpStatus { mount: self.mount.clone() })
+    }
+
+    /// Returns a view of what the mount waits for.
+    pub fn waits(&self) -> Waits {
+        Waits(self.mount.clone())
     }
 
     /// Returns the mount point.

@@ -241,7 +241,7 @@ codes! {
         "Read the mount's log, stop the programs that use the files, and run `setfattr -n user.cairn.accept_loss DIR`.";
     /// A mount does not answer.
     MountSilent => "MOUNT_SILENT",
-        "Check that its cluster is reachable and its process is not stopped. A forced unmount can lose unsynced writes.";
+        "If no cause is named, read its log, and check that its process is not stopped. A forced unmount can lose unsynced writes.";
 }
 
 #[cfg(test)]

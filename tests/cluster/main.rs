@@ -99,3 +99,4 @@ mod upgrade;
 mod users;
 mod verbs;
 mod wait;
+mod waiting_mounts;

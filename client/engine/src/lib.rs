@@ -27,7 +27,7 @@ pub use cluster::locks::{Coverage, Locked};
 pub use cluster::succession::{Replay, Succession};
 pub use cluster::version;
 pub use cluster::{Cluster, NamespaceSync};
-pub use connection::channel::LeaseCursor;
+pub use connection::channel::{LeaseCursor, WaitCause};
 pub use connection::probe::Probe;
 pub use connection::traffic::for_user;
 pub use connection::{certificates, replacement};

@@ -154,7 +154,7 @@ pub fn run(connection: Connection, args: Doctor) -> BoxFuture<'static, Result<u8
         }
         if args.role.is_empty() || wants(Role::Mount) {
             kernel::check(&kernel::release(), &mut findings);
-            machine::check_mounts(ANSWER_TIMEOUT, &mut findings);
+            machine::check_mounts(ANSWER_TIMEOUT, &mut findings).await;
         }
         for (role, name) in [(Role::Hdfs, "hdfs"), (Role::S3, "s3")] {
             if !args.local && (args.role.is_empty() || wants(role)) {

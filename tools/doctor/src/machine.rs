@@ -9,7 +9,9 @@ use cairn_cli::exit::{self, io_text};
 use cairn_cli::systemd::{self, systemctl};
 use cairn_fuse::MountFault;
 use cairn_host::mountinfo::{self, MountRecord};
+use cairn_mount::MountProcess;
 use cairn_ops::health_code::HealthCode;
+use futures::future::join_all;
 use nix::sys::resource::{Resource, getrlimit};
 
 use super::finding::{Findings, Level};
@@ -17,6 +19,8 @@ use super::finding::{Findings, Level};
 const DEVICE: &str = "/dev/fuse";
 const HELPER: &str = "fusermount3";
 const HELPER_SETTINGS: &str = "/etc/fuse.conf";
+/// Time for the process of a mount to answer on its control socket.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the number of files that the running process `pid` may open, else one started by this user. A role
 /// raises its own limit as far as it may.
@@ -113,29 +117,43 @@ pub fn check_fuse(fuse: &Fuse, wanted: bool, others: bool, findings: &mut Findin
 }
 
 /// Reports the mounts that are dead, have lost writes, or do not answer, and losses before this boot.
-pub fn check_mounts(timeout: Duration, findings: &mut Findings) {
+pub async fn check_mounts(timeout: Duration, findings: &mut Findings) {
     let deadline = Instant::now() + timeout;
-    let mounts = mountinfo::mounts().into_iter().filter(MountRecord::is_ours);
+    let mounts = Vec::from_iter(mountinfo::mounts().into_iter().filter(MountRecord::is_ours));
+
     // All at once, because each of them waits while its cluster is down.
-    let probes = Vec::from_iter(
-        mounts.map(|it| (exit::name(&it.mount_point), cairn_fuse::probe_fault(&it.mount_point))),
-    );
-    for (point, fault) in probes {
-        let (code, text) = match fault.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok(None) => continue,
-            Ok(Some(MountFault::Dead)) => (HealthCode::MountDead, "its process has ended"),
+    let probes = Vec::from_iter(mounts.iter().map(|it| cairn_fuse::probe_fault(&it.mount_point)));
+    let faults =
+        probes.into_iter().map(|it| it.recv_timeout(deadline.saturating_duration_since(Instant::now())));
+    let faults = Vec::from_iter(faults);
+    let waits = join_all(mounts.iter().map(longest_wait)).await;
+
+    for ((mount, fault), wait) in mounts.iter().zip(faults).zip(waits) {
+        let point = exit::name(&mount.mount_point);
+        let mut warn = |code, text: &str| findings.warn("mount", code, format!("{point}: {text}"));
+        match fault {
+            Ok(Some(MountFault::Dead)) => warn(HealthCode::MountDead, "its process has ended"),
             Ok(Some(MountFault::LostWrites)) => {
-                (HealthCode::MountLostWrites, "has lost changes that were not synced")
+                warn(HealthCode::MountLostWrites, "has lost changes that were not synced");
             }
-            Err(_) => (HealthCode::MountSilent, "does not answer"),
-        };
-        findings.warn("mount", code, format!("{point}: {text}"));
+            Err(_) if wait.is_none() => warn(HealthCode::MountSilent, "does not answer"),
+            Ok(None) | Err(_) => {}
+        }
+        // Also if the probe was answered, which needs no datanode.
+        if let Some(wait) = wait {
+            warn(HealthCode::MountSilent, &wait);
+        }
     }
 
     if systemd::is_running() && systemctl(&["is-failed", "cairn-lost-writes.service"]).is_ok() {
         let text = "a mount ended before it had committed; see `systemctl status cairn-lost-writes`";
         findings.warn("mount", HealthCode::MountLostWrites, text);
     }
+}
+
+/// Asks the process of a mount why it waits. One that is stopped, older than 0.6.0 or another user's does not tell.
+async fn longest_wait(mount: &MountRecord) -> Option<String> {
+    MountProcess::of(mount).await?.longest_wait(PROCESS_TIMEOUT).await.ok()?
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@
 //! slow renames its socket late, so the name also has a generation, and the highest one serves the device.
 //!
 //! The protocol is lines of text. The reply to `commit` is `ok`, `failed CAUSE` if changes are still to be
-//! committed, or `lost CAUSE` if some never can be; that to `options` is `options LIST`. `restart PROGRAM`
-//! ends the connection when that program replaces the process's own, or else fails. At the end of the
-//! mount, the process sends `ended` or one of the latter two; the connection then lasts as long as the
+//! committed, or `lost CAUSE` if some never can be; that to `options` is `options LIST`, and that to `wait` is `ok`
+//! or `wait TEXT`. `restart PROGRAM` ends the connection when that program replaces the process's own, or else fails.
+//! At the end of the mount, the process sends `ended` or one of the latter two; the connection then lasts as long as the
 //! process. `shutdown`, `adopted` and `release` tell it of a [`Phase`] of the machine's shutdown.
 
 use std::cmp::Reverse;
@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_engine::Cluster;
+use cairn_fuse::Waits;
 use cairn_host::mountinfo::MountRecord;
 use cairn_proto::sort::SharedSort;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -50,6 +51,7 @@ const ENDED: &str = "ended";
 const FAILED: &str = "failed ";
 const LOST: &str = "lost ";
 const OPTIONS: &str = "options ";
+const WAIT: &str = "wait ";
 const RESTART: &str = "restart ";
 const SHUTDOWN: &str = "shutdown";
 const ADOPTED: &str = "adopted";
@@ -78,6 +80,7 @@ enum Stage {
 /// The mount that requests are about.
 struct Served {
     cluster: Cluster,
+    waits: Waits,
     options: String,
     restarts: mpsc::Sender<Restart>,
     ending: Arc<Ending>,
@@ -88,6 +91,7 @@ impl ControlSocket {
     pub fn open(
         device: Option<String>,
         cluster: Cluster,
+        waits: Waits,
         options: String,
         restarts: mpsc::Sender<Restart>,
         ending: Arc<Ending>,
@@ -95,7 +99,7 @@ impl ControlSocket {
         let device = device.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the mount is gone"))?;
         let listener = listen(&device)?;
         let (stage, watched) = watch::channel(Stage::Mounted);
-        let served = Arc::new(Served { cluster, options, restarts, ending });
+        let served = Arc::new(Served { cluster, waits, options, restarts, ending });
         Ok(ControlSocket { stage, serving: cairn_host::spawn(serve(listener, served, watched)) })
     }
 
@@ -211,6 +215,10 @@ impl Served {
                 Err(error) => format!("{FAILED}{}", one_line(&error.to_string())),
             },
             "options" => format!("{OPTIONS}{}", one_line(&self.options)),
+            "wait" => self
+                .waits
+                .longest()
+                .map_or(OK.into(), |wait| format!("{WAIT}{}", one_line(&wait.to_string()))),
             SHUTDOWN => self.advance(Phase::Announced),
             ADOPTED => self.advance(Phase::Adopted),
             RELEASE => self.advance(Phase::Released),
@@ -331,6 +339,11 @@ impl MountProcess {
     pub async fn options(&mut self, limit: Duration) -> Result<String, NoAnswer> {
         let answer = self.request("options", limit).await?;
         answer.strip_prefix(OPTIONS).map(str::to_owned).ok_or(NoAnswer::Failed(answer))
+    }
+
+    /// Returns for how long and why the mount has waited; `None`: it does not wait. Versions before 0.6.0 fail.
+    pub async fn longest_wait(&mut self, limit: Duration) -> Result<Option<String>, NoAnswer> {
+        Ok(self.request("wait", limit).await?.strip_prefix(WAIT).map(str::to_owned))
     }
 
     /// Has the process replace its program, and returns when it does.

@@ -192,6 +192,7 @@ async fn serve_plan(plan: Plan, ready: fn()) -> Result<()> {
     let control = ControlSocket::open(
         mounted.device_number(),
         cluster.clone(),
+        mounted.waits(),
         served_options,
         ask_restart,
         ending.clone(),

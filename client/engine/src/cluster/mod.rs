@@ -24,7 +24,7 @@ use cairn_proto::{ErrorCode, Result, control, data, fs};
 use futures::Stream;
 use futures::future::BoxFuture;
 
-use crate::connection::channel::{Channel, LeaseCursor, RpcClient};
+use crate::connection::channel::{Channel, LeaseCursor, RpcClient, WaitCause};
 use crate::delegation::{BufferedFile, commit_each};
 use crate::open_files::client::Client;
 use crate::open_files::file::{self, File, Inode};
@@ -259,6 +259,11 @@ impl Cluster {
     /// Returns what calls do after their timeout.
     pub fn recovery(&self) -> Recovery {
         self.client.patience().recovery()
+    }
+
+    /// Returns the most likely reason why calls wait, given that they do.
+    pub fn wait_cause(&self) -> WaitCause {
+        self.client.channel.wait_cause()
     }
 
     /// Returns the lease of the session, or the default if there is none.

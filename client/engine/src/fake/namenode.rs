@@ -41,6 +41,8 @@ struct State {
     leader: usize,
     term: u64,
     frozen: BTreeSet<usize>,
+    /// Namenodes that answer as members of another cluster, and break their streams.
+    replaced: BTreeSet<usize>,
     /// Number of batches with mutations that are executed, but break the stream instead of an answer.
     swallow: u32,
     /// Reports every session as expired, as a new leader may do.
@@ -116,6 +118,11 @@ impl Group {
     /// Freezes a namenode: from now on it receives and answers nothing.
     pub(crate) fn freeze(&self, index: usize) {
         self.shared.state().frozen.insert(index);
+    }
+
+    /// Has these namenodes, and no others, answer as members of another cluster.
+    pub(crate) fn replace(&self, indexes: impl IntoIterator<Item = usize>) {
+        self.shared.state().replaced = indexes.into_iter().collect();
     }
 
     pub(crate) fn swallow(&self, batches: u32) {
@@ -297,6 +304,9 @@ impl Server {
         let shared = &self.shared;
         let (leader, address) = {
             let state = shared.state();
+            if state.replaced.contains(&self.index) {
+                return None;
+            }
             (state.leader, state.addresses[state.leader].clone())
         };
         let mut replies = Vec::new();
@@ -379,7 +389,7 @@ impl Namenode for Server {
         self.frozen().await;
         let state = self.shared.state();
         Ok(Response::new(GetLeaderReply {
-            cluster_id: "cluster".into(),
+            cluster_id: if state.replaced.contains(&self.index) { "another" } else { "cluster" }.into(),
             id: self.index as u64 + 1,
             leader_id: state.leader as u64 + 1,
             leader_address: state.addresses[state.leader].clone(),

@@ -41,6 +41,8 @@ pub(crate) struct Counters {
     pub(crate) bytes_read_here: AtomicU64,
     pub(crate) chain_failures: AtomicU64,
     pub(crate) leader_changes: AtomicU64,
+    /// Of the last failed attempt to read from or write to a datanode.
+    pub(crate) datanode_error: super::recent_error::RecentError,
     pub(crate) retries: AtomicU64,
     pub(crate) hedged_reads: AtomicU64,
 }

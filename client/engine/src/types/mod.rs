@@ -7,4 +7,5 @@ pub(crate) mod metadata;
 pub(crate) mod metrics;
 pub mod object_record;
 pub(crate) mod patience;
+pub(crate) mod recent_error;
 pub(crate) mod temporary_name;

@@ -26,26 +26,52 @@ pub enum Recovery {
 #[derive(Clone)]
 pub(crate) struct Patience {
     timeout: Duration,
-    recovery: Arc<watch::Sender<Recovery>>,
+    terms: Arc<watch::Sender<Terms>>,
+}
+
+/// What decides whether calls wait past their timeout.
+#[derive(Clone, Copy)]
+struct Terms {
+    recovery: Recovery,
+    /// All namenodes answer that they are of another cluster, so waiting is unlikely to help.
+    is_cluster_replaced: bool,
+}
+
+impl Terms {
+    fn is_hard(self) -> bool {
+        self.recovery == Recovery::Hard && !self.is_cluster_replaced
+    }
 }
 
 impl Patience {
     /// Starts with [`Recovery::Soft`].
     pub(crate) fn new(timeout: Duration) -> Patience {
-        Patience { timeout, recovery: Arc::new(watch::Sender::new(Recovery::Soft)) }
+        let terms = Terms { recovery: Recovery::Soft, is_cluster_replaced: false };
+        Patience { timeout, terms: Arc::new(watch::Sender::new(terms)) }
     }
 
     /// Also applies to the calls that wait already.
     pub(crate) fn set_recovery(&self, recovery: Recovery) {
-        self.recovery.send_replace(recovery);
+        self.terms.send_modify(|terms| terms.recovery = recovery);
+    }
+
+    /// Makes a hard client act as a soft one, which also keeps all acknowledged changes, or ends that.
+    pub(crate) fn set_cluster_replaced(&self, is_replaced: bool) {
+        self.terms.send_if_modified(|terms| {
+            std::mem::replace(&mut terms.is_cluster_replaced, is_replaced) != is_replaced
+        });
+    }
+
+    pub(crate) fn is_cluster_replaced(&self) -> bool {
+        self.terms.borrow().is_cluster_replaced
     }
 
     pub(crate) fn recovery(&self) -> Recovery {
-        *self.recovery.borrow()
+        self.terms.borrow().recovery
     }
 
     pub(crate) fn is_hard(&self) -> bool {
-        self.recovery() == Recovery::Hard
+        self.terms.borrow().is_hard()
     }
 
     /// Returns the deadline of a call that begins now.
@@ -73,7 +99,7 @@ impl Patience {
     }
 
     async fn until_soft(&self) {
-        drop(self.recovery.subscribe().wait_for(|recovery| *recovery == Recovery::Soft).await);
+        drop(self.terms.subscribe().wait_for(|terms| !terms.is_hard()).await);
     }
 
     /// Runs a step, and cancels it after the timeout. On a soft client, its waits end by themselves, with a better cause.

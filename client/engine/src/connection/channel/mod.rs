@@ -16,6 +16,7 @@ mod stream_task;
 mod tests;
 pub(crate) mod transport_error;
 mod unary;
+mod wait_cause;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -47,6 +48,7 @@ use replay::LoggedCall;
 
 pub use inode_leases::LeaseCursor;
 pub(crate) use namenodes::{Namenodes, RpcClient};
+pub use wait_cause::WaitCause;
 
 /// Maximum number of calls queued for the stream task.
 const MAX_QUEUED_CALLS: usize = 4096;
@@ -190,9 +192,11 @@ impl Channel {
             }
             tokio::time::sleep(backoff.pause()).await;
         }
+        let patience = Patience::new(config.operation_timeout);
+        namenodes.patience = Some(patience.clone());
         let shared = Arc::new(ChannelState {
             traffic: Traffic::new(config.user),
-            patience: Patience::new(config.operation_timeout),
+            patience,
             config,
             counters,
             namenodes,

@@ -21,6 +21,8 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::transport_error;
 use crate::connection::link::Link;
+use crate::types::patience::Patience;
+use crate::types::recent_error::RecentError;
 
 /// Time for one namenode to answer which one leads.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(700);
@@ -42,6 +44,10 @@ pub(crate) struct Namenodes {
     configured: Vec<String>,
     /// The directory of the certificate, where `cairn join` records namenodes that have moved.
     pub(super) record_dir: Option<PathBuf>,
+    /// Learns whether all namenodes are of another cluster.
+    pub(super) patience: Option<Patience>,
+    /// Why the leader cannot be reached, or postpones a call.
+    pub(super) last_error: RecentError,
     cluster_id: OnceLock<String>,
     known: Mutex<KnownNamenodes>,
 }
@@ -51,7 +57,6 @@ struct KnownNamenodes {
     learned: Vec<String>,
     stubs: BTreeMap<String, RpcClient>,
     leader: Option<String>,
-    last_error: Option<Error>,
     /// The greatest incarnation of the group that has answered: a restore has replaced those below it.
     incarnation: u64,
 }
@@ -68,6 +73,8 @@ impl Namenodes {
             link: Link::new(network),
             configured,
             record_dir: None,
+            patience: None,
+            last_error: RecentError::default(),
             cluster_id: OnceLock::new(),
             known: Mutex::default(),
         })
@@ -87,7 +94,8 @@ impl Namenodes {
         let mut known = self.known();
         if let Some(address) = &address {
             self.remember(&mut known, address);
-            known.last_error = None;
+            self.last_error.clear();
+            self.set_cluster_replaced(false);
         }
         known.leader = address;
     }
@@ -122,20 +130,18 @@ impl Namenodes {
 
     /// Remembers why the leader cannot be reached, for the error of operations that time out.
     pub(crate) fn record_error(&self, error: Error) {
-        self.known().last_error = Some(error);
+        self.last_error.record(error);
+    }
+
+    fn set_cluster_replaced(&self, is_replaced: bool) {
+        self.patience.iter().for_each(|patience| patience.set_cluster_replaced(is_replaced));
     }
 
     /// Returns the error of an operation that has timed out.
     pub(crate) fn timeout_error(&self, machine: &Env, timeout: Duration) -> Error {
         let names = self.configured.join(", ");
         let waited = timeout.as_secs_f32();
-        // A namenode's refusal gives no reason.
-        let expired =
-            machine.tls.as_ref().filter(|tls| tls.not_after_ns() < machine.clock.now_ns()).map(|tls| {
-                let detail = format!("the certificate in {} has expired; get a new one", tls.dir().display());
-                ErrorCode::NotPermitted.because(detail).caused_by(Cause::CertificateExpired)
-            });
-        match expired.or_else(|| self.known().last_error.clone()) {
+        match expired_certificate(machine).or_else(|| self.last_error.latest()) {
             Some(error) => {
                 let detail = format!("namenodes {names} after {waited:.0} s: {}", error.detail);
                 Error { code: ErrorCode::NoLeader, detail, ..error }
@@ -177,7 +183,7 @@ impl Namenodes {
                 self.configured.iter().chain(&known.learned).cloned().collect()
             };
             // After a failure, allow for new connections to distant namenodes.
-            let limit = if self.known().last_error.is_some() { FIRST_REPLY_TIMEOUT } else { ROUND_TIMEOUT };
+            let limit = if self.last_error.latest().is_some() { FIRST_REPLY_TIMEOUT } else { ROUND_TIMEOUT };
             let limit = limit + self.link.margin();
             let mut answers: FuturesUnordered<_> =
                 addresses.iter().map(|address| self.get_leader(address, limit)).collect();
@@ -204,6 +210,11 @@ impl Namenodes {
                     best = Some(reply);
                 }
             }
+
+            // A namenode that is silent may still be of this cluster.
+            let strangers = errors.iter().filter(|error| error.code == ErrorCode::WrongCluster).count();
+            self.set_cluster_replaced(strangers == addresses.len());
+
             if let Some(reply) = best {
                 self.learn(&reply);
                 if reply.leader_address.is_empty() {
@@ -288,6 +299,13 @@ impl Namenodes {
     fn known(&self) -> MutexGuard<'_, KnownNamenodes> {
         self.known.lock()
     }
+}
+
+/// Returns the error for this client's certificate if it has expired. A namenode's refusal gives no reason.
+pub(super) fn expired_certificate(machine: &Env) -> Option<Error> {
+    let tls = machine.tls.as_ref().filter(|tls| tls.not_after_ns() < machine.clock.now_ns())?;
+    let detail = format!("the certificate in {} has expired; get a new one", tls.dir().display());
+    Some(ErrorCode::NotPermitted.because(detail).caused_by(Cause::CertificateExpired))
 }
 
 fn endpoint(address: &str) -> Result<Endpoint> {

@@ -422,6 +422,7 @@ impl Supervisor {
         } else if self.refusals.record(now, pause) {
             error = ErrorCode::NoSpace.because(error.to_string());
         }
+        context.counters.datanode_error.record(error.clone());
         self.is_full = error.code == ErrorCode::NoSpace;
         let is_final = error.code.reaction() == RetryAction::Fail && error.code != ErrorCode::SessionExpired;
         let mut state = self.lane.state();
@@ -457,6 +458,7 @@ impl Supervisor {
         state.next.retain(|chain| chain.chunk != chunk);
         context.releases.end(chunk);
         if let Some((error, node)) = &end.failure {
+            context.counters.datanode_error.record(error.clone());
             Counters::add(&context.counters.chain_failures, 1);
             Counters::add(&context.counters.retries, end.leftovers.len() as u64);
             tracing::warn!(

@@ -47,6 +47,7 @@ impl Inode {
                     Err(error) => {
                         let setback = if has_dead_source { Setback::Fault } else { Setback::of(&error) };
                         let is_last = attempts.give_up_after(setback);
+                        self.client.counters.datanode_error.record(error.clone());
                         self.state().layout.clear();
                         missing_since = match error.code {
                             ErrorCode::OutOfRange => missing_since.or_else(|| Some(Instant::now())),

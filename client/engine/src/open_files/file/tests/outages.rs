@@ -1,14 +1,18 @@
 //! A hard client in outages that are longer than its timeout.
 
 use super::*;
-use crate::Recovery;
+use crate::{Recovery, WaitCause};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects with a timeout that no call could meet on a busy machine, were it soft.
 async fn hard_client(group: &Group) -> Cluster {
+    hard_client_with(group, Config::default()).await
+}
+
+async fn hard_client_with(group: &Group, config: Config) -> Cluster {
     let (stall_timeout, read_timeout) = (Duration::from_millis(200), TIMEOUT);
-    let config = Config { stall_timeout, read_timeout, exclude_for: Duration::ZERO, ..Config::default() };
+    let config = Config { stall_timeout, read_timeout, exclude_for: Duration::ZERO, ..config };
     loop {
         let namenodes = group.addresses.clone();
         if let Ok(cluster) =
@@ -72,4 +76,59 @@ async fn damaged_replicas_and_full_disks_are_no_outage() {
 
     set_fault(&datanodes, FaultMode::Rotten);
     assert_eq!(cluster.open(&root(), stored).read_at(0, 3).await.unwrap_err().code, ErrorCode::Corrupt);
+}
+
+#[tokio::test]
+async fn calls_fail_while_the_cluster_is_replaced_and_acknowledged_changes_stay() {
+    let (group, _datanodes) = small_cluster().await;
+    let cluster = hard_client_with(&group, Config { delegate: true, ..Config::default() }).await;
+    let (cred, directory) = (root(), mkdir(&cluster).await);
+    let (shared, first) = (make(&cluster, "shared").await, make_in(&cluster, directory, "first").await);
+    for file in [&first, &shared] {
+        file.write_at(0, "old".into()).await.unwrap();
+        file.sync().await.unwrap();
+    }
+
+    // Without a pause in between, so that nothing is sent.
+    shared.write_at(0, "new".into()).await.unwrap();
+    let second = make_in(&cluster, directory, "second").await;
+    second.write_at(0, "new".into()).await.unwrap();
+    second.close().await.unwrap();
+    group.replace([0]);
+
+    assert!(!cluster.stat(&cred, at(ROOT_INODE, "absent"), false).await.unwrap_err().code.is_final());
+    assert!(!shared.sync().await.unwrap_err().code.is_final());
+    assert!(!second.sync().await.unwrap_err().code.is_final());
+    assert_eq!(cluster.wait_cause(), WaitCause::ClusterReplaced("cluster".into()));
+
+    group.replace([]);
+    while !cluster.client.patience().is_hard() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    cluster.flush().await.unwrap();
+    assert!(!cluster.has_losses());
+
+    // These namenodes recall no delegation.
+    cluster.client.channel.close(Duration::from_secs(60)).await.unwrap();
+    let other = group.client().await;
+    for name in ["shared", "d/second"] {
+        let attr = other.stat(&cred, at(ROOT_INODE, name), false).await.unwrap();
+        assert_eq!(other.open(&cred, attr).read_at(0, 9).await.unwrap(), "new", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn calls_wait_while_one_namenode_is_silent_and_the_others_are_replaced() {
+    let group = Group::start(3, &[]).await;
+    let cluster = hard_client(&group).await;
+    group.replace([0, 1]);
+    group.freeze(2);
+
+    let cred = root();
+    let mut stat = Box::pin(cluster.stat(&cred, at(ROOT_INODE, "f"), false));
+    while !matches!(cluster.wait_cause(), WaitCause::Unreachable(error) if error.code == ErrorCode::WrongCluster)
+    {
+        assert!(tokio::time::timeout(TIMEOUT, &mut stat).await.is_err());
+    }
+    assert!(tokio::time::timeout(2 * TIMEOUT, &mut stat).await.is_err());
 }
