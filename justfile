@@ -38,6 +38,7 @@ verify:
 # The gate and all long runs, before a release or when a larger piece of work is done. It takes hours, and needs root,
 # the whole history, and what the scripts in tests/conformance/ name.
 verify-all: verify semver stress-tests
+    CAIRN_CUT_SEEDS=0..30 cargo test --workspace --test cluster cut_mounts
     CAIRN_COMPARE_SEEDS=0..300 cargo test --workspace --test cluster verbs::like_
     just sim 0..2000 "$(nproc)"
     just mutations
@@ -178,7 +179,7 @@ install-deny:
 # Installs what `verify-all` needs, on Debian 12.
 install-test-tools: install-lints install-deny
     just apt acl attr chromium cpio curl debootstrap default-jdk-headless dpkg-dev e2fsprogs faketime fio fuse3 git iproute2 \
-        libnfs-utils nfs-ganesha nfs-ganesha-vfs samba samba-vfs-modules smbclient \
+        libnfs-utils logrotate nfs-ganesha nfs-ganesha-vfs samba samba-vfs-modules smbclient \
         kmod krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone rsync sqlite3 stress-ng \
         qemu-system-x86 systemd-container xfsprogs xz-utils
     cargo install --locked cargo-deb cargo-nextest cargo-semver-checks fsx pjdfstest

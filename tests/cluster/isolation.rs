@@ -130,6 +130,11 @@ pub fn become_cluster_root() {
     std::process::exit(0);
 }
 
+/// Returns whether the test runs in a network namespace of its own, whose links and routes it may change.
+pub fn has_own_network() -> bool {
+    *HAS_NAMESPACES && std::os::unix::process::parent_id() == 1
+}
+
 /// Returns the command for another process of this program, which is killed if the calling thread ends first.
 fn this_program() -> Command {
     let program = std::env::current_exe().expect("the test program");

@@ -15,6 +15,7 @@ mod compression;
 mod concurrent_mounts;
 mod confinement;
 mod csi;
+mod cut_mounts;
 mod damage;
 mod dashboard;
 mod datanode_identity;
