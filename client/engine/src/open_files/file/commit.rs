@@ -246,7 +246,10 @@ impl Inode {
                     state.overwrite_mark.settle(&commit.queued.file);
                 }
                 state.trim_log();
-                commit.queued.change.into_iter().for_each(|change| state.appends.note_stored(change));
+                // A size that the leader has recovered in a lapse may be from before this commit, and would cut later appends.
+                if let Some(change) = commit.queued.change.filter(|_| state.is_uncontested()) {
+                    state.appends.note_stored(change);
+                }
                 state.tail.committed(&commit.queued.file, &attr);
                 state.conditions.note_committed(attr.size);
                 self.recount(&mut state);
