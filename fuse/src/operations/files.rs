@@ -334,6 +334,7 @@ impl MountState {
         self.gone_files.remove(number);
         let Some(handle) = self.files.get(number) else { return };
         let inode = handle.file.inode();
+        handle.file.note_released();
         self.release_loss(&handle);
         self.files.remove(number);
         self.programs.lock().close(inode, number);

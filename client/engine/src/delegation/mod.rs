@@ -172,6 +172,7 @@ impl State {
             tracing::warn!(inodes, "session expired: its delegations are revoked");
         }
         let lost = ErrorCode::SessionExpired.because("changes in delegated directories are lost");
+        self.write_back.order.lock().drop_unreleased();
         self.revoke(&open_files.all(), &lost);
         let operations = Vec::from(std::mem::take(&mut self.acknowledged));
         self.block_users_of(&operations);

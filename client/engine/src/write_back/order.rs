@@ -65,6 +65,11 @@ pub(crate) struct Order {
     contents: BTreeMap<(u64, u64), Change>,
     /// The earliest first.
     lapses: Vec<Lapse>,
+    /// By inode and rank, the closes that may have been those of a duplicate, with their descriptors. A child process closes
+    /// such duplicates of all files. Those that are left at a lapse count as writes to an open file.
+    unreleased: BTreeMap<(u64, u64), u64>,
+    /// The ranks of those.
+    open_writes: BTreeSet<u64>,
     /// Late truncations of which it is not known whether they conflict.
     unchecked: Vec<Change>,
 }
@@ -80,6 +85,17 @@ impl Order {
         change
     }
 
+    /// Notes that a close, which has no truncation, may leave its descriptor open.
+    pub(crate) fn await_release(&mut self, close: Change, descriptor: u64) {
+        self.unreleased.extend(close.content.map(|content| ((content.inode, close.rank), descriptor)));
+    }
+
+    /// Notes that a descriptor has no duplicate left.
+    pub(crate) fn note_released(&mut self, inode: u64, descriptor: u64) {
+        let closes = self.unreleased.extract_if((inode, 0)..=(inode, u64::MAX), |_, own| *own == descriptor);
+        closes.for_each(drop);
+    }
+
     /// Returns the changes of a file's content that are not stored, in order.
     pub(crate) fn contents_of(&self, inode: u64) -> impl DoubleEndedIterator<Item = Change> {
         self.contents.range((inode, 0)..=(inode, u64::MAX)).map(|(_, change)| *change)
@@ -87,6 +103,7 @@ impl Order {
 
     /// Notes that a change is stored. The commit of a file includes its earlier changes.
     pub(crate) fn note_stored(&mut self, change: Change) {
+        self.open_writes.remove(&change.rank);
         if let Some(ContentChange { inode, .. }) = change.content {
             self.forget_up_to(inode, change.rank);
         }
@@ -100,11 +117,21 @@ impl Order {
     fn forget_up_to(&mut self, inode: u64, rank: u64) {
         while let Some((&key, _)) = self.contents.range((inode, 0)..=(inode, rank)).next() {
             self.contents.remove(&key);
+            self.unreleased.remove(&key);
+        }
+    }
+
+    /// Takes the closes out of the order that have left their descriptors open.
+    pub(crate) fn drop_unreleased(&mut self) {
+        for key @ (_, rank) in std::mem::take(&mut self.unreleased).into_keys() {
+            self.contents.remove(&key);
+            self.open_writes.insert(rank);
         }
     }
 
     /// Makes all changes so far late.
     pub(crate) fn note_lapse(&mut self, number: u64) {
+        self.drop_unreleased();
         if self.last_rank > self.lapses.last().map_or(0, |earlier| earlier.last_rank) {
             self.lapses.push(Lapse { number, last_rank: self.last_rank, first_lost: None });
         }
@@ -116,6 +143,7 @@ impl Order {
         let later = &self.lapses[self.lapses.partition_point(|lapse| lapse.last_rank < change.rank)..];
         match later.first() {
             None => Standing::Timely,
+            _ if self.open_writes.contains(&change.rank) => Standing::Timely,
             _ if later.iter().any(|lapse| lapse.first_lost.is_some_and(|first| first <= change.rank)) => {
                 Standing::Lost
             }
@@ -201,6 +229,22 @@ mod tests {
         let (lost, later) = (order.add(1, None), order.add(1, None));
         assert!(order.lose(lost).is_empty());
         assert_eq!(order.standing(later), Standing::Timely);
+    }
+
+    #[test]
+    fn a_close_that_leaves_its_descriptor_open_is_no_change() {
+        let mut order = Order::default();
+        let lost = order.add(1, None);
+        let [duplicate, last] = [1, 2].map(|descriptor| {
+            let close = order.add(2 + descriptor as u32, edit(7, Edit::Close));
+            order.await_release(close, descriptor);
+            close
+        });
+        order.note_released(7, 2);
+        order.note_lapse(5);
+
+        assert_eq!(order.lose(lost), [1, 4].into());
+        assert_eq!([duplicate, last].map(|it| order.standing(it)), [Standing::Timely, Standing::Lost]);
     }
 
     #[test]

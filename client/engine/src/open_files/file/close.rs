@@ -70,6 +70,12 @@ impl File {
         })
     }
 
+    /// Notes that the last duplicate of the descriptor is closed. Until then, an outage treats the file as open.
+    pub fn note_released(&self) {
+        let write_back = self.inode.client.channel.write_back();
+        write_back.order.lock().note_released(self.inode.number(), self.descriptor.number);
+    }
+
     /// Truncates the file to zero with its next commit. False: the truncation cannot wait.
     pub(super) fn truncate_here(&self) -> bool {
         let inode = &self.inode;
@@ -222,6 +228,9 @@ impl State {
         } else {
             Edit::Close
         });
+        if let Some(closer) = closer.filter(|_| !self.overlay.has_pending_truncation()) {
+            self.write_back.order.lock().await_release(change, closer.number);
+        }
         self.appends.note_closed(change);
         self.overlay.close(place, self.last_write.times(), Some(change));
         self.overwrite_mark.reserve();
