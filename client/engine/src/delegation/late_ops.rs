@@ -100,16 +100,14 @@ impl State {
         }
     }
 
-    /// Returns the question whether a truncation conflicts, unless no answer would count.
-    fn check_of(&self, truncation: Change) -> Option<fs::DelegatedOp> {
-        let inode = truncation.content?.inode;
+    /// Returns the question whether a truncation conflicts, unless no answer would count. `created`: the files that the
+    /// namenodes do not have yet.
+    fn check_of(&self, truncation: Change, created: &BTreeSet<u64>) -> Option<fs::DelegatedOp> {
+        let inode =
+            truncation.content.map(|content| content.inode).filter(|inode| !created.contains(inode))?;
         let Standing::Late { lapse: lapse @ 1.. } = self.write_back.order.lock().standing(truncation) else {
             return None;
         };
-        if self.pending_inodes.contains_key(&inode) {
-            // The namenodes may not have the file yet.
-            return None;
-        }
 
         let file =
             fs::FileCommit { target: Some(fs::file_commit::Target::Inode(inode)), ..Default::default() };
@@ -145,7 +143,8 @@ impl Namespace {
     pub(super) async fn check_truncations(&self, seq: MutationSeq, truncations: &[Change]) {
         let (asked, ops): (Vec<Change>, Vec<fs::DelegatedOp>) = {
             let state = self.delegations.lock();
-            truncations.iter().filter_map(|&change| Some((change, state.check_of(change)?))).unzip()
+            let created = state.queue.iter().flat_map(|queued| &queued.ops).map(|op| op.inode).collect();
+            truncations.iter().filter_map(|&change| Some((change, state.check_of(change, &created)?))).unzip()
         };
 
         let series = fs::mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last: 0 });
