@@ -21,7 +21,7 @@ use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::fate::CommitGuard;
 use crate::write_back::order::{Change, Standing};
 use crate::write_back::records::{Operation, Part};
-use crate::write_back::{Item, request};
+use crate::write_back::{Item, Request, WriteBack, request};
 
 /// Time for which an operation without a waiter is delayed for batching.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
@@ -60,6 +60,8 @@ pub(super) struct QueuedOp {
     /// The inode that the namenode does not know, or knows with its old content or name, before the operation is applied.
     pub(super) pending_inode: Option<u64>,
     reply: Option<Reply>,
+    /// The request in which it was queued.
+    request: Option<u64>,
     queued_at: Instant,
 }
 
@@ -97,6 +99,21 @@ impl QueuedOp {
         // The receiver may be gone. The empty place has one that always is.
         if let Some(reply) = self.reply.replace(oneshot::channel().0) {
             drop(reply.send(Err(error)));
+        }
+    }
+
+    /// Fails a commit that is not acknowledged, if its caller has given up or must make no change any more.
+    pub(super) fn withdraw_if_fenced(&mut self, write_back: &WriteBack) {
+        if self.guard.as_ref().is_none_or(CommitGuard::is_acknowledged) {
+            return;
+        }
+
+        let checked = match self.reply.as_ref().is_some_and(Reply::is_closed) {
+            true => Err(ErrorCode::Timeout.into()),
+            false => write_back.check_fence(self.request),
+        };
+        if let Err(error) = checked {
+            self.fail(error);
         }
     }
 
@@ -226,6 +243,7 @@ impl State {
             is_late: false,
             pending_inode,
             reply,
+            request: Request::current(),
             queued_at,
         });
         Some(self.submitted)

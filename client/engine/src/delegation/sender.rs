@@ -57,7 +57,10 @@ pub(super) async fn run(namespace: Weak<Namespace>) {
         let message = delegations.next_message().await;
         let Some(namespace) = namespace.upgrade() else { return };
         match message {
-            Some((seq, Outgoing::Ops(batch))) if !batch.is_empty() => {
+            Some((seq, Outgoing::Ops(mut batch))) if !batch.is_empty() => {
+                // Not under the lock of the delegations, since this calls the client's user.
+                batch.iter_mut().for_each(|queued| queued.withdraw_if_fenced(namespace.channel.write_back()));
+
                 let session = Arc::clone(seq.session());
                 let outcome = send(&namespace.channel, seq, &batch).await;
                 if delegations.complete_batch(&session, batch, outcome) {

@@ -79,8 +79,8 @@ impl MountState {
         self.check_fence_now(origin)
     }
 
-    /// Fails if a request that may have waited must make no change any more: it was aborted, its user is blocked, or its
-    /// program has lost a lock.
+    /// Fails if a request that may have waited must make no change any more: it was aborted, its user is blocked, its
+    /// file has a loss, or its program has lost a lock.
     pub(crate) fn check_fence_of_request(&self, request: Option<u64>) -> Result<()> {
         let (fence, Some(request)) = (&self.locks.fence, request) else { return Ok(()) };
         let requester = fence.changes.lock().get(&request).copied();
@@ -89,6 +89,8 @@ impl MountState {
         self.requests.interrupts.check_awaited(request)?;
         if !is_write {
             self.check_unblocked(caller)?;
+        } else if let Some(handle) = handle.and_then(|handle| self.files.get(handle)) {
+            handle.check_usable()?;
         }
         self.check_fence_now(Origin::Call(caller))?;
 
