@@ -238,7 +238,8 @@ codes! {
         "Mount again, or run `cairn umount DIR`; then restart the programs that used it.";
     /// A mount has lost acknowledged changes.
     MountLostWrites => "MOUNT_LOST_WRITES",
-        "Read the mount's log, stop the programs that use the files, and run `setfattr -n user.cairn.accept_loss DIR`.";
+        "Read the mount's log, stop the programs that use the files, and run `setfattr -n user.cairn.accept_loss DIR`. \
+         A user whose changes all fail can also run `setfattr -n system.cairn.accept_loss DIR`, without write permission.";
     /// A mount does not answer.
     MountSilent => "MOUNT_SILENT",
         "If no cause is named, read its log, and check that its process is not stopped. A forced unmount can lose unsynced writes.";
