@@ -99,7 +99,8 @@ async fn remove(call: &Call, named: &ObjectIdentifier) -> Result<Option<ObjectPa
 
 /// Deletes objects, and returns the results in their order.
 async fn remove_all(call: &Call, objects: &[ObjectIdentifier]) -> Vec<Result<Option<ObjectPath>>> {
-    // Files first, then directories from the deepest up: one with settings is removed only if it is empty by then.
+    // Files first, then directories from the deepest up: one that was not put, or is private, is removed only if it is
+    // empty by then.
     let mut rounds: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (index, named) in objects.iter().enumerate() {
         let depth = if named.key.ends_with('/') { named.key.matches('/').count() } else { usize::MAX };

@@ -1,35 +1,31 @@
 //! Directories that come and go with the objects in them.
 //!
 //! S3 has no directories. So the gateway creates those that a key needs, marks them, and removes them with the last object.
-//! A directory without the mark was made by somebody who wants it: it is listed as a key, and stays until that key is
-//! deleted. One on which somebody has set something stays, too: the next object would bring it back without its mode, its
-//! quota or its policy.
+//! A directory without the mark was made by somebody who wants it, and stays until it is empty and its key is deleted. One
+//! with [settings of its own](crate::directory_settings) stays even then.
 
 use std::sync::atomic::Ordering;
 
-use cairn_engine::filesystem::inheritance::{SETGID, STICKY};
+use cairn_engine::filesystem::inheritance::STICKY;
 use cairn_engine::filesystem::{Location, is_draft_name};
+use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{Attr, Cred, Mkdir, Rmdir, Unlink};
+use cairn_proto::fs::{Attr, Cred, FileKind, Mkdir, Rmdir, Unlink};
 use cairn_proto::limits::MAX_TRANSACTION;
 use cairn_proto::path::by_inode;
-use cairn_proto::policy::Policy;
-use cairn_proto::{ErrorCode, acl};
 
 use crate::arrival;
 use crate::call::Call;
 use crate::conditions::Condition;
-use crate::error::{MAX_ATTEMPTS, Result, contended, no_such_bucket, unless_missing};
-use crate::gateway::Gateway;
+use crate::directory_settings::{DirectorySettings, MODE, Permissions, above, has_schedule, shared_rights};
+use crate::error::{MAX_ATTEMPTS, Result, contended, is_missing, no_such_bucket, unless_missing};
 use crate::key_path::{ObjectPath, node, of_parent};
 use crate::lookup::Object;
 use crate::object_record::{ATTRIBUTE, IMPLICIT, ObjectRecord};
-use crate::rights::{Canned, Rights};
+use crate::rights::Canned;
 use crate::shared_prefix;
 use crate::wire::{self, remove_xattr, set_xattr, unchanged, with_xattr};
 
-/// Mode of new directories.
-const MODE: u32 = 0o777;
 /// Maximum number of empty directories that are removed with their bucket.
 const MAX_EMPTY: usize = 10_000;
 
@@ -80,30 +76,25 @@ async fn make_prefix(
     record: Option<&ObjectRecord>,
 ) -> cairn_proto::Result<()> {
     let mut directory = call.files.new_directory(&node(path).into(), canned.map_or(MODE, Canned::mode))?;
-    let (mut ops, mark) = (vec![arrival::note_new(path)], format!("{}:{}", directory.uid, directory.gid));
-    if let Some((rights, sticky)) = shared_rights(&call.gateway, path, directory.uid).await? {
+    let (mut ops, mark) = (vec![arrival::note_new(path)], mark_of(directory.uid, directory.gid));
+    let (parent, rights) = call.gateway.rights_at(node(above(path)), true).await?;
+    if let Some(rights) = shared_rights(&parent, &rights, directory.uid) {
         ops.push(shared_prefix::mark(path));
         if canned.is_none() {
-            directory = Mkdir { mode: rights.mode | sticky, umask: 0, gid: rights.gid, ..directory };
+            directory =
+                Mkdir { mode: rights.mode | parent.mode & STICKY, umask: 0, gid: rights.gid, ..directory };
         }
     }
-    ops.push(record.map_or_else(|| set_xattr(node(path), IMPLICIT, mark), |record| record.store(node(path))));
+
+    ops.push(match record {
+        None => set_xattr(node(path), IMPLICIT, mark),
+        Some(record) => {
+            let given = Permissions::of_new(&call.gateway, path, &call.caller.cred, canned).await?;
+            ObjectRecord { put_permissions: Some(given.fingerprint()), ..record.clone() }.store(node(path))
+        }
+    });
     ops.insert(0, Op::Mkdir(directory));
     call.transact(Vec::new(), ops).await.map(drop)
-}
-
-/// Returns the rights and the sticky bit of a user's new prefix, if its parent is shared and has no lists.
-async fn shared_rights(
-    gateway: &Gateway,
-    path: &str,
-    uid: u32,
-) -> cairn_proto::Result<Option<(Rights, u32)>> {
-    let (parent, rights) = gateway.rights_at(node(above(path)), true).await?;
-    Ok(rights.of_shared_prefix(uid).filter(|_| !parent.acl).map(|rights| (rights, parent.mode & STICKY)))
-}
-
-fn above(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(above, _)| above)
 }
 
 /// Creates the directory of a key with a slash at its end, or describes it anew. It stays when it is empty.
@@ -123,12 +114,21 @@ pub async fn create(
             found => found.as_ref(),
         };
         Condition::of(&call.headers).check(current)?;
-        if let Some(Object { attr, .. }) = found {
+        if let Some(Object { attr, record: ObjectRecord { mut put_permissions, .. } }) = found {
             let first = match canned {
                 Some(canned) => canned.on_directory(call, directory, &attr).await?,
                 None => Vec::new(),
             };
-            if keep(call, Object { attr, record: record.clone() }, first).await? {
+            // The only change that a PUT makes to an existing directory is to close it.
+            if !first.is_empty() {
+                let settings = DirectorySettings::of(&call.gateway, &directory.path).await?;
+                let is_plain = settings.are_as_put(put_permissions.as_deref())
+                    || settings.are_usual_for(&settings.owner());
+                put_permissions = is_plain.then(|| settings.permissions.closed().fingerprint());
+            }
+
+            let record = ObjectRecord { put_permissions, ..record.clone() };
+            if keep(call, Object { attr, record }, first).await? {
                 return Ok(());
             }
             continue;
@@ -151,26 +151,96 @@ async fn keep(call: &Call, directory: Object, mut first: Vec<Op>) -> Result<bool
     call.amend(directory, first).await
 }
 
-/// Removes the directory of a key with a slash at its end. If there are objects in it, it goes with the last of them.
+/// Deletes a key with a slash at its end. Its directory stays if it has settings or snapshots, or if the user may not remove
+/// it. That is no error: a client that empties a prefix would stop, after it has deleted all objects.
 pub async fn remove(call: &Call, directory: &ObjectPath) -> Result<()> {
-    match call.files.remove_dir(&directory.path).await {
-        Ok(()) => prune(call, directory).await,
-        Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::NotDirectory) => {}
-        Err(error) if error.code == ErrorCode::NotEmpty => {
-            let ops = vec![
-                set_xattr(directory.node(), IMPLICIT, "1"),
-                ObjectRecord::default().store(directory.node()),
-            ];
-            unless_missing(call.transact(Vec::new(), ops).await)?;
+    // The user must reach the directory, but may remove it without the permission to read its record.
+    let found = async {
+        let reached = call.files.cluster().stat(&call.caller.cred, directory.node(), false).await?;
+        with_xattr(&call.gateway.root, by_inode(reached.inode), false, 0, ATTRIBUTE).await
+    };
+    let found = unless_missing(found.await)?;
+    let Some((attr, value)) = found.filter(|(attr, _)| attr.kind() == FileKind::Directory) else {
+        return Ok(());
+    };
+    let key = DirectoryKey {
+        was_put: value.as_deref().is_some_and(ObjectRecord::is_directory_key),
+        put_permissions: ObjectRecord::of(&attr, value.as_deref()).put_permissions,
+        attr,
+    };
 
-            // Clients delete keys in parallel: the last object may have gone before the mark was there.
-            if prune_one(call, &directory.path).await.unwrap_or(false) {
-                prune(call, directory).await;
-            }
+    use ErrorCode::{Busy, NotPermitted, PermissionDenied};
+    match remove_key(call, directory, &key).await {
+        Err(error) if is_missing(&error) || matches!(error.code, Busy | NotPermitted | PermissionDenied) => {
+            tracing::debug!(%error, path = directory.path, "directory not removed");
+            Ok(())
         }
-        Err(error) => return Err(error.into()),
+        done => Ok(done?),
+    }
+}
+
+/// The key of a directory that exists.
+struct DirectoryKey {
+    attr: Attr,
+    /// A client has put it, so it is listed beside the objects in the directory.
+    was_put: bool,
+    /// See [`ObjectRecord::put_permissions`].
+    put_permissions: Option<String>,
+}
+
+async fn remove_key(call: &Call, directory: &ObjectPath, key: &DirectoryKey) -> cairn_proto::Result<()> {
+    let (at, path) = (directory.node(), &directory.path);
+    let removal = || remove_without_settings(call, path, key);
+    let awaits_content = match call.gateway.cluster.despite_drafts(&call.caller.cred, &at, removal).await {
+        Ok(true) => {
+            prune(call, directory).await;
+            return Ok(());
+        }
+        Ok(false) => false,
+        // Hadoop deletes the keys of all parents of a new object, so this must not doom a directory from a mount.
+        Err(error) if matches!(error.code, ErrorCode::NotEmpty | ErrorCode::Stale) => key.was_put,
+        Err(error) => return Err(error),
+    };
+
+    let at = by_inode(key.attr.inode);
+    let deleted = ObjectRecord { put_permissions: key.put_permissions.clone(), ..ObjectRecord::default() };
+    let mut ops = vec![deleted.store(at.clone())];
+    ops.extend(awaits_content.then(|| set_xattr(at, IMPLICIT, mark_of(key.attr.uid, key.attr.gid))));
+    call.transact(Vec::new(), ops).await?;
+
+    // Clients delete keys in parallel: the last object may have gone before the mark was there.
+    if awaits_content && prune_one(call, path).await.unwrap_or(false) {
+        prune(call, directory).await;
     }
     Ok(())
+}
+
+/// Removes the directory of a key. `false`: it has settings that the key's `PUT` did not give.
+async fn remove_without_settings(call: &Call, path: &str, key: &DirectoryKey) -> cairn_proto::Result<bool> {
+    let settings = DirectorySettings::of(&call.gateway, path).await?;
+    let (_, mark) = with_xattr(&call.gateway.root, node(path), false, 0, IMPLICIT).await?;
+    let creator = match mark {
+        Some(mark) => creator(&mark).unwrap_or_else(|| settings.owner()),
+        // Gateways before 0.6.0 have left no fingerprint.
+        None if key.was_put && key.put_permissions.is_none() => settings.owner(),
+        // This user's next object would bring it back.
+        None => call.caller.cred.clone(),
+    };
+    if !settings.are_as_put(key.put_permissions.as_deref()) && !settings.are_usual_for(&creator) {
+        return Ok(false);
+    }
+
+    remove_unchanged(call, path, &settings.attr).await
+}
+
+/// Removes a directory that still has these attributes. `false`: it has a snapshot schedule.
+async fn remove_unchanged(call: &Call, path: &str, attr: &Attr) -> cairn_proto::Result<bool> {
+    if has_schedule(&call.gateway, attr).await? {
+        return Ok(false);
+    }
+
+    let removal = Op::Rmdir(Rmdir { at: Some(node(path)), remover: 0 });
+    call.transact(vec![unchanged(node(path), attr)], vec![removal]).await.map(|_| true)
 }
 
 /// Removes the marked directories above a key that are empty now. What fails stays, and shows up as an empty directory.
@@ -195,46 +265,25 @@ async fn prune_one(call: &Call, path: &str) -> cairn_proto::Result<bool> {
     if !wire::page(&call.files, node(path), b"", 1, IMPLICIT).await?.is_empty {
         return Ok(false);
     }
-    let Some(attr) = without_settings(&call.gateway, path).await? else { return Ok(false) };
-    let expected = vec![unchanged(node(path), &attr)];
-    match call.transact(expected, vec![Op::Rmdir(Rmdir { at: Some(node(path)), remover: 0 })]).await {
+    let (_, mark) = with_xattr(&call.gateway.root, node(path), false, 0, IMPLICIT).await?;
+    let Some(mark) = mark else { return Ok(false) };
+    let settings = DirectorySettings::of(&call.gateway, path).await?;
+    if !settings.are_usual_for(&creator(&mark).unwrap_or_else(|| settings.owner())) {
+        return Ok(false);
+    }
+
+    match remove_unchanged(call, path, &settings.attr).await {
         Err(error) if matches!(error.code, ErrorCode::NotEmpty | ErrorCode::Stale) => Ok(false),
-        done => done.map(|_| true),
+        done => done,
     }
 }
 
-/// Returns the attributes of a directory, if it is marked and is like one that its creator would get there now.
-async fn without_settings(gateway: &Gateway, path: &str) -> cairn_proto::Result<Option<Attr>> {
-    let (_, mark) = with_xattr(&gateway.root, node(path), false, 0, IMPLICIT).await?;
-    let Some(mark) = mark else { return Ok(None) };
-    let (attr, rights) = gateway.rights_at(node(path), false).await?;
-    let (cluster, root) = (&gateway.cluster, Cred::root());
-    let ((parent, inherited), (_, handed_down), usage, names) = tokio::try_join!(
-        gateway.with_list(node(above(path)), true, acl::DEFAULT),
-        gateway.with_list(node(path), false, acl::DEFAULT),
-        cluster.usage(&root, node(path)),
-        cluster.list_xattr(&root, node(path)),
-    )?;
-    let creator = creator(&mark).unwrap_or(Cred { uid: attr.uid, gid: attr.gid, groups: Vec::new() });
-    let tree = usage.tree.unwrap_or_default();
-    let shared = shared_rights(gateway, path, creator.uid).await?;
-    let was_shared = names.iter().any(|name| &name[..] == shared_prefix::ATTRIBUTE);
-    let shared = shared.filter(|(shared, _)| *shared == rights || was_shared);
-    let (usual, sticky) =
-        shared.unwrap_or_else(|| (Rights::inherited(&creator, MODE, &parent, inherited.clone()), 0));
-    let has_settings = handed_down != inherited
-        || rights != usual
-        || attr.mode & !MODE != parent.mode & SETGID | sticky
-        || Policy::of(&attr) != Policy::of(&parent)
-        || tree.max_bytes.or(tree.max_names).is_some()
-        || names.iter().any(|name| {
-            ![IMPLICIT, ATTRIBUTE, arrival::ATTRIBUTE, shared_prefix::ATTRIBUTE].contains(&&name[..])
-                && !acl::is_list(name)
-        });
-    Ok((!has_settings).then_some(attr))
+/// Returns the mark of a directory that this user has created.
+fn mark_of(uid: u32, gid: u32) -> String {
+    format!("{uid}:{gid}")
 }
 
-/// Returns the user that a mark names. That of a directory which was not created with it names none.
+/// Returns the user that a mark names. Gateways before 0.6.0 have named none when they deleted a key.
 fn creator(mark: &[u8]) -> Option<Cred> {
     let (uid, gid) = std::str::from_utf8(mark).ok()?.split_once(':')?;
     Some(Cred { uid: uid.parse().ok()?, gid: gid.parse().ok()?, groups: Vec::new() })

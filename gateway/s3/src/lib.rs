@@ -50,6 +50,7 @@ mod canned;
 mod conditions;
 mod confinement;
 mod directories;
+mod directory_settings;
 mod lookup;
 mod place;
 mod quota;

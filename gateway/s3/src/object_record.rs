@@ -85,6 +85,9 @@ pub struct ObjectRecord {
     /// Of a part that is a copy: who may read its source, unless everybody may.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub readers: Option<Rights>,
+    /// Of a directory key: the fingerprint of the permissions that its `PUT` has given to the directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub put_permissions: Option<String>,
 }
 
 fn is_zero(number: &u64) -> bool {

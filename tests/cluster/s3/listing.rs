@@ -43,16 +43,15 @@ fn pages_have_every_key_once_and_in_order() {
     }
     std::fs::create_dir(tree.join("empty")).unwrap();
     cluster.ok(&["put", text(&tree), "/"]);
-    keys.extend(["b-1/", "b/", "b/d/", "empty/", "many/"].map(String::from));
-    keys.extend((0..7).map(|number| format!("many/{number:02}/")));
+    keys.insert("empty/".into());
     let keys: Vec<String> = keys.into_iter().collect();
     assert_eq!(all(&s3, "", 1000), keys);
     assert_eq!(all(&s3, "", 7), keys);
     assert_eq!(all(&s3, "delimiter=%2F", 2), ["a", "a-b", "a.txt", "b-1/", "b/", "b0", "empty/", "many/"]);
-    assert_eq!(all(&s3, "delimiter=%2F&prefix=b%2F", 1), ["b/", "b/c", "b/d/"]);
+    assert_eq!(all(&s3, "delimiter=%2F&prefix=b%2F", 1), ["b/c", "b/d/"]);
     assert_eq!(
         all(&s3, "delimiter=-", 50),
-        ["a", "a-", "a.txt", "b-", "b/", "b/c", "b/d/", "b/d/e", "b0", "empty/"]
+        ["a", "a-", "a.txt", "b-", "b/c", "b/d/e", "b0", "empty/"]
             .into_iter()
             .map(String::from)
             .chain(keys.iter().filter(|key| key.starts_with("many")).cloned())
@@ -62,7 +61,7 @@ fn pages_have_every_key_once_and_in_order() {
     let first = s3.get("/data?marker=b%2Fc&max-keys=1").ok();
     assert_eq!(
         (first.all("Key"), first.all("IsTruncated")),
-        (vec!["b/d/".to_owned()], vec!["true".to_owned()])
+        (vec!["b/d/e".to_owned()], vec!["true".to_owned()])
     );
     assert_eq!(s3.get("/data?continuation-token=x&list-type=2").error(), (400, "InvalidArgument".into()));
     assert_eq!(s3.get("/none?list-type=2").error(), (404, "NoSuchBucket".into()));
@@ -105,32 +104,6 @@ fn deleting_the_listed_keys_removes_a_tree() {
     let deleted = s3.send("POST", "/data?delete", &[], format!("<Delete>{objects}</Delete>").as_bytes());
     assert_eq!(deleted.ok().all("Key"), keys);
     assert_eq!(cluster.ok(&["ls", "/data"]), "");
-}
-
-#[test]
-fn a_tree_from_another_client_goes_with_its_listed_keys() {
-    let (cluster, s3) = S3::up();
-    s3.put("/data", b"");
-    let tree = cluster.scratch("t");
-    std::fs::create_dir_all(tree.join("day")).unwrap();
-    std::fs::write(tree.join("day/part"), "x").unwrap();
-    let delete = |key: &str| _ = s3.send("DELETE", &format!("/data/{key}"), &[], b"").ok();
-
-    let by_rclone = ["t//", "t/day/", "t/day/part"];
-    for order in [["t/", "t/day/", "t/day/part"], ["t/day/part", "t/day/", "t/"], by_rclone] {
-        cluster.ok(&["put", text(&tree), "/data/"]);
-        assert_eq!(all(&s3, "", 2), ["t/", "t/day/", "t/day/part"]);
-        for key in order {
-            delete(key);
-            assert_eq!(s3.get(&format!("/data/{key}")).status, 404, "{key}");
-        }
-        assert_eq!(cluster.ok(&["ls", "/data"]), "");
-    }
-
-    // Nobody has named the directories.
-    cluster.ok(&["put", text(&tree), "/data/"]);
-    delete("t/day/part");
-    assert_eq!(all(&s3, "", 2), ["t/", "t/day/"]);
 }
 
 #[test]

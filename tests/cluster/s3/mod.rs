@@ -2,6 +2,7 @@
 
 mod bad_input;
 pub mod client;
+mod directories;
 mod expiry;
 mod failures;
 mod limited_keys;

@@ -1,15 +1,14 @@
 //! The directories of a bucket as a walk reads them.
 
 use cairn_engine::filesystem::is_draft_name;
+use cairn_proto::ErrorCode;
 use cairn_proto::fs::FileKind;
-use cairn_proto::path::by_inode;
-use cairn_proto::{ErrorCode, snapshot};
 use futures::{StreamExt, TryStreamExt};
 
 use super::walk::DirectoryReader;
 use crate::call::Call;
 use crate::error::{Result, bail, unless_missing};
-use crate::object_record::{ATTRIBUTE, IMPLICIT, ObjectRecord};
+use crate::object_record::ATTRIBUTE;
 use crate::wire::{self, Entry, Page, with_xattr};
 
 /// Number of symbolic links that are followed at the same time.
@@ -85,20 +84,6 @@ impl DirectoryReader for ClusterReader<'_> {
             .find(directory, name, Links::Kept)
             .await?
             .filter(|entry| entry.attr.kind() == FileKind::Directory))
-    }
-
-    async fn is_key(&self, directory: &Entry) -> Result<bool> {
-        if !directory.value.is_empty() {
-            return Ok(ObjectRecord::is_directory_key(&directory.value));
-        }
-        // No client has to delete it.
-        if snapshot::is_inside(directory.attr.inode) {
-            return Ok(false);
-        }
-
-        let found =
-            with_xattr(&self.call.gateway.root, by_inode(directory.attr.inode), false, 0, IMPLICIT).await;
-        Ok(unless_missing(found)?.is_some_and(|(_, mark)| mark.is_none()))
     }
 }
 

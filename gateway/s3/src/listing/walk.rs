@@ -11,6 +11,7 @@ use cairn_proto::limits::MAX_NAME;
 use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 
 use crate::error::Result;
+use crate::object_record::ObjectRecord;
 use crate::wire::{Entry, Page};
 
 /// Reads directories. Paths are relative to the bucket, and end with a slash unless they are empty.
@@ -21,9 +22,6 @@ pub trait DirectoryReader: Sync {
     /// Returns the entry of a directory by its name, if it is a directory.
     fn subdirectory(&self, directory: &str, name: &str)
     -> impl Future<Output = Result<Option<Entry>>> + Send;
-
-    /// Whether a directory is a key of its own, and not just a part of the keys in it.
-    fn is_key(&self, directory: &Entry) -> impl Future<Output = Result<bool>> + Send;
 }
 
 /// The next thing in a listing.
@@ -73,8 +71,8 @@ impl Frame {
         Frame { path, name_prefix: name_prefix.into(), start, enters, after, ..Frame::default() }
     }
 
-    /// Reads the first page. Returns the directory's own key, which precedes all others in it, if that is listed: the
-    /// directory would outlive its content, or nothing else would show it.
+    /// Reads the first page. Returns the directory's own key, which precedes all others in it, if that is listed: a client
+    /// has put it, or nothing else would show it.
     async fn begin(&mut self, reader: &impl DirectoryReader) -> Result<Option<Item>> {
         self.has_begun = true;
         self.add_earlier_directories(reader).await?;
@@ -92,9 +90,8 @@ impl Frame {
                 reader.subdirectory(parent, name).await?
             }
         };
-        let Some(entry) = entry else { return Ok(None) };
-        let is_listed = self.is_empty || reader.is_key(&entry).await?;
-        Ok(is_listed.then(|| Item { key: self.path.clone(), entry: Some(entry) }))
+        let listed = entry.filter(|entry| self.is_empty || ObjectRecord::is_directory_key(&entry.value));
+        Ok(listed.map(|entry| Item { key: self.path.clone(), entry: Some(entry) }))
     }
 
     /// Returns the next entry in the order of keys.

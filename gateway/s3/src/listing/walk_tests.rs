@@ -4,7 +4,6 @@ use cairn_proto::fs::Attr;
 use futures::executor::block_on;
 
 use super::*;
-use crate::object_record::ObjectRecord;
 
 /// A bucket with these keys; those with a slash at their ends are directories. Pages have two names.
 struct Tree(BTreeSet<&'static str>);
@@ -44,10 +43,6 @@ impl DirectoryReader for Tree {
             .into_iter()
             .find(|(found, is_directory)| found == name && *is_directory)
             .map(|found| self.entry(directory, found)))
-    }
-
-    async fn is_key(&self, directory: &Entry) -> Result<bool> {
-        Ok(ObjectRecord::is_directory_key(&directory.value))
     }
 }
 
