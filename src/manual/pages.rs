@@ -120,6 +120,7 @@ fn exit_status(page: &mut Roff, command: &Command) {
     codes.iter().for_each(|(code, meaning)| entry(page, code, meaning));
     if name_of(command).trim_start_matches("cairn-") == "sync" {
         entry(page, "3", "With rsync's flags: the destination has to be a directory, but is not.");
+        entry(page, "11", "With rsync's flags: a disk or a quota of the destination is full.");
         entry(
             page,
             "23",

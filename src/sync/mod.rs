@@ -25,6 +25,8 @@ use self::rsync_flags::RsyncFlags;
 
 /// Exit code of rsync if TO has to be a directory, and is not.
 const NO_DIRECTORY: u8 = 3;
+/// Exit code of rsync if TO has no space. Scripts tolerate 23, which would hide that nothing is copied any more.
+const NO_SPACE: u8 = 11;
 
 /// Arguments of `cairn sync`.
 #[derive(Args)]
@@ -141,6 +143,9 @@ pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
     if copier.withheld() > 0 {
         client.report.note(format!("{} not removed: more than --max-delete allows", copier.withheld()));
         codes.push(exit::DELETE_LIMIT);
+    }
+    if dialect.is_rsync() && client.report.has_lacked_space() {
+        return Ok(NO_SPACE);
     }
     Ok(exit_code(&codes, dialect))
 }

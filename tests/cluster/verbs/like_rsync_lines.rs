@@ -111,7 +111,7 @@ fn plant_all(root: &Path, random: &mut StdRng) {
 
     for name in described(root).into_keys().filter(|name| name.contains('/') || name == "to") {
         let (path, is_source) = (root.join(&name), name.starts_with("from"));
-        // A file that is replaced keeps its attributes, which rsync drops.
+        // `sync` and rsync differ in when they replace a file with the right content, and so drop its attributes.
         if path.is_symlink() || !is_source && path.is_file() || !random.random_bool(0.15) {
             continue;
         }
@@ -119,7 +119,11 @@ fn plant_all(root: &Path, random: &mut StdRng) {
         let (attribute, user) = if is_source { ("user.from", 7001) } else { ("user.to", 7002) };
         rustix::fs::setxattr(&path, attribute, b"1", rustix::fs::XattrFlags::empty()).unwrap();
         let default = if path.is_dir() { format!(",d:u:{user}:rwx") } else { String::new() };
-        run(Command::new("setfacl").arg(format!("-mu:{user}:rw{default}")).arg(&path));
+        // With -n, the mask is the group's entry. Without -A, only rsync gives the group a wider one.
+        run(Command::new("setfacl")
+            .args(is_source.then_some("-n"))
+            .arg(format!("-mu:{user}:rw{default}"))
+            .arg(&path));
         if path.is_file() {
             fs::hard_link(&path, root.join(format!("{name}.twin"))).unwrap();
         }
@@ -274,20 +278,93 @@ fn a_refused_removal_is_not_printed() {
     assert!(!String::from_utf8_lossy(&output.stdout).contains("remove"), "{output:?}");
 }
 
-#[test]
-fn a_replaced_file_keeps_its_acl_unless_acls_are_copied() {
-    let cluster = super::small();
-    let file = cluster.scratch("file");
-    fs::write(&file, "old").unwrap();
-    cluster.ok(&["put", text(&file), "/file"]);
-    cluster.ok(&["dfs", "-setfacl", "-m", "user:7001:r--", "/file"]);
+/// Runs `cairn sync`, and returns its exit code and what it has printed on stderr.
+fn sync(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
+    let output = cluster.run(&[&["sync", "-q"], args].concat());
+    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
 
-    fs::write(&file, "new content").unwrap();
-    for (flags, is_kept) in [("-a", true), ("-aA", false)] {
-        cluster.ok(&["sync", flags, text(&file), "cairn:/"]);
-        assert_eq!(cluster.ok(&["cat", "/file"]), "new content");
-        assert_eq!(cluster.ok(&["dfs", "-getfacl", "/file"]).contains("user:7001:r--"), is_kept, "{flags}");
+/// One cluster for all cases. Each has a directory of its own.
+#[test]
+fn archive_mode_hides_no_loss_and_opens_nothing() {
+    if !is_installed("setfacl") {
+        return;
     }
+    let cluster = super::small();
+    what_is_left_out_is_named_once(&cluster);
+    the_group_of_a_copy_does_not_get_the_mask(&cluster);
+    a_replaced_file_keeps_nothing_of_its_predecessor(&cluster);
+    a_full_quota_is_no_partial_transfer(&cluster);
+}
+
+fn what_is_left_out_is_named_once(cluster: &Cluster) {
+    cluster.ok(&["mkdir", "-p", "/noted/from"]);
+    cluster.ok(&["touch", "/noted/from/acl", "/noted/from/linked", "/noted/from/tagged"]);
+    let said = |flags| {
+        let (code, said) = sync(cluster, &[flags, "cairn:/noted/from/", "cairn:/noted/to"]);
+        assert_eq!(code, Some(0), "{said}");
+        said
+    };
+    assert_eq!(said("-a"), "");
+
+    cluster.ok(&["dfs", "-setfacl", "-m", "user:7001:r--", "/noted/from/acl"]);
+    cluster.ok(&["ln", "/noted/from/linked", "/noted/from/twin"]);
+    cluster.ok(&["dfs", "-setfattr", "-n", "user.a", "-v", "1", "/noted/from/tagged"]);
+    for (flags, first) in [("-a", "acl"), ("-aA", "linked"), ("-aAH", "tagged")] {
+        let said = said(flags);
+        let names_it = said.contains(&format!("/noted/from/{first}: ")) && said.contains("-aHAX");
+        assert!(names_it && said.lines().count() == 1, "{flags}: {said}");
+    }
+    assert_eq!(said("-aHAX"), "");
+}
+
+fn the_group_of_a_copy_does_not_get_the_mask(cluster: &Cluster) {
+    let (tree, local) = (cluster.scratch("masked"), cluster.scratch("masked.copy"));
+    write_all(&tree, &["f"]);
+    run(Command::new("chmod").args(["-R", "go="]).arg(&tree));
+    run(Command::new("setfacl").args(["-R", "-m", "u:7001:rwX"]).arg(&tree));
+    cluster.ok(&["sync", text(&tree), "cairn:/with-acls"]);
+    let modes = |top: &str| cluster.ok(&["stat", "-c", "%a", top, &format!("{top}/f")]);
+
+    for to in ["cairn:/masked", text(&local)] {
+        cluster.ok(&["sync", "-a", "cairn:/with-acls/", to]);
+        assert_eq!(cluster.ok(&["sync", "-av", "cairn:/with-acls/", to]), "", "a second run changes nothing");
+    }
+    assert_eq!(modes("/masked"), "700\n600\n");
+    assert_eq!([&local, &local.join("f")].map(|it| it.metadata().unwrap().mode() & 0o777), [0o700, 0o600]);
+
+    // A copy that has the ACL keeps it in force.
+    cluster.ok(&["sync", "-a", text(&tree.join("")), "cairn:/with-acls"]);
+    assert_eq!(modes("/with-acls"), "770\n660\n");
+}
+
+fn a_replaced_file_keeps_nothing_of_its_predecessor(cluster: &Cluster) {
+    let file = cluster.scratch("f");
+    fs::write(&file, "new content").unwrap();
+
+    // Without room for a draft, the old inode gets the content.
+    for (directory, names) in [("/replaced", "9"), ("/overwritten", "1")] {
+        let copy = format!("{directory}/f");
+        cluster.ok(&["mkdir", directory]);
+        cluster.ok(&["touch", &copy]);
+        cluster.ok(&["quota", "set", "--names", names, directory]);
+        cluster.ok(&["dfs", "-setfacl", "-m", "user:7001:r--", &copy]);
+        cluster.ok(&["dfs", "-setfattr", "-n", "user.sha", "-v", "old", &copy]);
+
+        cluster.ok(&["sync", "-a", text(&file), &format!("cairn:{copy}")]);
+
+        cluster.ok(&["verify", text(&file), &format!("cairn:{copy}")]);
+    }
+}
+
+fn a_full_quota_is_no_partial_transfer(cluster: &Cluster) {
+    let file = cluster.scratch("large");
+    fs::write(&file, [1; 5000]).unwrap();
+    cluster.ok(&["mkdir", "/full"]);
+    cluster.ok(&["quota", "set", "--bytes", "1K", "/full"]);
+
+    assert_eq!(sync(cluster, &["-a", text(&file), "cairn:/full/"]).0, Some(11));
+    assert_eq!(sync(cluster, &[text(&file), "cairn:/full/"]).0, Some(1));
 }
 
 #[test]

@@ -109,6 +109,7 @@ pub struct FailureLog {
     changes: AtomicU64,
     /// Those of the changes in which the source is gone.
     vanished: AtomicU64,
+    has_lacked_space: AtomicBool,
     bar: Mutex<Option<ProgressBar>>,
 }
 
@@ -120,6 +121,7 @@ impl FailureLog {
             failures: AtomicU64::new(0),
             changes: AtomicU64::new(0),
             vanished: AtomicU64::new(0),
+            has_lacked_space: AtomicBool::new(false),
             bar: Mutex::new(None),
         }
     }
@@ -135,7 +137,13 @@ impl FailureLog {
         self.changes.fetch_add(matches!(error, PathError::Changed(..)).into(), Ordering::Relaxed);
         self.vanished
             .fetch_add(matches!(error, PathError::Changed(_, Change::Vanished)).into(), Ordering::Relaxed);
+        self.has_lacked_space.fetch_or(error.is_lack_of_space(), Ordering::Relaxed);
         self.failed(error);
+    }
+
+    /// Whether a full disk or quota has caused a failure.
+    pub fn has_lacked_space(&self) -> bool {
+        self.has_lacked_space.load(Ordering::Relaxed)
     }
 
     /// Returns the exit code for the failures so far.

@@ -87,6 +87,15 @@ impl PathError {
             || self.is_local(io::ErrorKind::StaleNetworkFileHandle)
     }
 
+    /// Whether a disk or a quota is full.
+    pub fn is_lack_of_space(&self) -> bool {
+        [ErrorCode::NoSpace, ErrorCode::DiskFull, ErrorCode::QuotaExceeded]
+            .into_iter()
+            .any(|code| self.is(code))
+            || self.is_local(io::ErrorKind::StorageFull)
+            || self.is_local(io::ErrorKind::QuotaExceeded)
+    }
+
     /// Whether the user lacks a permission.
     pub fn is_denied(&self) -> bool {
         self.is(ErrorCode::PermissionDenied) || self.is_local(io::ErrorKind::PermissionDenied)

@@ -17,7 +17,7 @@ pub const OF_GATEWAYS: &[u8] = b"user.cairn.";
 /// The attribute with the checksums and metadata of an object. Only a cluster notices when the content outdates it.
 pub const S3_RECORD: &[u8] = object_record::ATTRIBUTE;
 /// The attribute in which the gateways note since when they know a directory. Each copy has its own.
-const ARRIVAL: &[u8] = b"user.cairn.s3.arrival";
+pub const ARRIVAL: &[u8] = b"user.cairn.s3.arrival";
 
 /// What has to happen to one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 
-use super::compare::{OF_GATEWAYS, S3_RECORD};
+use super::compare::{ARRIVAL, OF_GATEWAYS, S3_RECORD};
 use super::progress::Progress;
 use super::removal::Postponed;
 use super::revisit::Visited;
@@ -275,15 +275,24 @@ impl Copier {
         Ok(())
     }
 
-    /// Takes from a source's item what does not travel between these sides.
+    /// Takes from a source's item what does not travel between these sides. Its access control lists stay even then, because
+    /// they decide what its mode means.
     pub(super) async fn adapt(&self, from: &Side, to: &Side, item: &mut Item) {
-        if !self.options.dialect.copies_acls() {
-            item.rights.lists.0.clear();
+        let dialect = self.options.dialect;
+        if !dialect.copies_acls() && !item.rights.lists.0.is_empty() {
+            self.note_missing_flag(from, "its ACL is not copied");
         }
-        if !self.options.dialect.copies_xattrs() {
+        if !dialect.copies_hard_links() && !item.is_directory() && item.attr.nlink > 1 {
+            self.note_missing_flag(from, "its hard links become separate files");
+        }
+        if !dialect.copies_xattrs() {
             // Between clusters, the metadata of an object belongs to it like its policy.
             let is_remote = from.client().is_some() && to.client().is_some();
-            item.rights.extended.retain(|name, _| is_remote && name.starts_with(OF_GATEWAYS));
+            let is_copied = |name: &Bytes| is_remote && name.starts_with(OF_GATEWAYS);
+            if item.rights.extended.keys().any(|name| !is_copied(name) && name != ARRIVAL) {
+                self.note_missing_flag(from, "its extended attributes are not copied");
+            }
+            item.rights.extended.retain(|name, _| is_copied(name));
         }
 
         if let Some(Some(record)) = item.rights.extended.get_mut(S3_RECORD) {
@@ -305,6 +314,15 @@ impl Copier {
         {
             let usual = self.usual_policy(source).await;
             item.policy.take_if(|policy| [Policy::default(), usual].contains(policy));
+        }
+    }
+
+    /// Says what the flags of rsync leave out, for the first source that has any such thing.
+    fn note_missing_flag(&self, from: &Side, what: &str) {
+        let advice =
+            "use -aHAX to copy hard links, ACLs and extended attributes; further paths are not listed";
+        if self.said.lock().insert(advice.into()) {
+            self.client.report.note(from.says(&format!("{what}; {advice}")));
         }
     }
 

@@ -147,8 +147,8 @@ impl Copier {
 
     /// Makes a directory writable for its owner, and as private as the files that are copied into it may need it to be.
     async fn give_interim_rights(&self, Job { to, item, .. }: &Job, old: &Item) {
-        let mut rights =
-            Rights { mode: item.rights.mode | OWNER_ONLY, ..self.options.rights_over(item, &old.rights) };
+        let mut rights = self.options.rights_over(item, &old.rights);
+        rights.mode |= OWNER_ONLY;
         if self.stays_closed(item, old) {
             let mode = old.attr.mode & (rights.mode_without_list() | !0o077) | OWNER_ONLY;
             rights = Rights { mode, ..old.rights.clone() };
@@ -322,7 +322,7 @@ impl Copier {
             }
             (Some(item), old) if options.spares(&item, old.as_ref()) => (Action::Keep, item, old),
             (Some(mut item), old) => {
-                self.adapt(from, to, &mut item).await;
+                self.adapt(&origin.source(&path), to, &mut item).await;
                 (options.action(&item, old.as_ref(), None, self.client.cred()), item, old)
             }
             (None, Some(old)) if is_included(&old) && deletes && !self.progress.is_revisiting() => {

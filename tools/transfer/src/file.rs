@@ -82,8 +82,11 @@ impl Copier {
         let (Job { from, to, item, .. }, options) = (job, &self.options);
         let (old_file, kept) = (old.filter(|old| old.is_file()), options.keeps.then_some(item));
         let rights = match (kept, old_file) {
-            (Some(item), Some(old)) => Some(options.rights_over(item, &local::inherited(&old.rights))),
-            (Some(item), None) => Some(item.rights.clone()),
+            (Some(item), Some(old)) if !options.dialect.is_rsync() => {
+                Some(options.rights_over(item, &local::inherited(&old.rights)))
+            }
+            // For rsync, a file that replaces another one is a new file.
+            (Some(item), _) => Some(item.rights.clone()),
             (None, old) => old.map(|old| local::inherited(&old.rights)),
         };
         let policy = options.policy.or(kept.and_then(|it| it.policy)).or(old_file.and_then(|it| it.policy));
@@ -185,7 +188,7 @@ impl Copier {
         let now = if self.inherits() { local::item(to.path(), false, true)? } else { None };
         let draft_is = file.metadata()?;
         if let Some(mut rights) = new.rights_over(now, (draft_is.uid(), draft_is.gid())) {
-            if self.keeps_inherited_list(&rights) {
+            if !self.options.dialect.copies_acls() {
                 rights = with_lists(rights, local::access_list(file)?);
             }
             self.attributes_left_out(to, local::give(file, &rights, &Extended::new(), new.mtime_ns)?);
@@ -385,11 +388,6 @@ impl Copier {
         !self.options.keeps && self.options.overwrite
     }
 
-    /// Whether a copy with these rights keeps the access control list that it has got from its directory.
-    fn keeps_inherited_list(&self, rights: &Rights) -> bool {
-        !self.options.dialect.copies_acls() && rights.lists.0.is_empty()
-    }
-
     async fn give(&self, new: &NewFile<'_>, made: fs::Attr, present: &Extended) -> Result<fs::Attr, Error> {
         let now = if self.inherits() { Box::pin(new.job.to.item(false, true)).await } else { Ok(None) };
         let now = now.map_err(|error| match error {
@@ -397,9 +395,13 @@ impl Copier {
             other => ErrorCode::Io.because(other.to_string()),
         })?;
         let Some(mut rights) = new.rights_over(now, (made.uid, made.gid)) else { return Ok(made) };
-        if self.keeps_inherited_list(&rights) {
-            let inherited = Box::pin(self.client.files.rights_of(&made, false)).await?;
-            rights = with_lists(rights, inherited.lists);
+        if !self.options.dialect.copies_acls() {
+            // An inode that was overwritten has the old file's list, and not one from its directory.
+            let lists = match new.old.is_some_and(|old| old.attr.inode == made.inode) {
+                true => Default::default(),
+                false => Box::pin(self.client.files.rights_of(&made, false)).await?.lists,
+            };
+            rights = with_lists(rights, lists);
         }
 
         let (made, left_out) = self.client.files.give(&rights, (made, present), new.mtime_ns).await?;

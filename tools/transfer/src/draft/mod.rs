@@ -12,11 +12,9 @@
 mod cluster;
 mod local;
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use cairn_cli::path_error::{At, PathError};
-use cairn_engine::ErrorCode;
 use cairn_engine::filesystem::drafts::{BOOT, Writer};
 use cairn_engine::filesystem::{hidden_name, is_draft_name, temporary_name};
 
@@ -78,11 +76,7 @@ impl Lasting {
 
 /// Whether a draft is worth continuing after this error. On a full disk, a hidden file must not keep the space.
 fn outlasts(error: &PathError) -> bool {
-    !(matches!(error, PathError::Changed(..))
-        || error.is(ErrorCode::NoSpace)
-        || error.is(ErrorCode::QuotaExceeded)
-        || error.is_local(ErrorKind::StorageFull)
-        || error.is_local(ErrorKind::QuotaExceeded))
+    !(matches!(error, PathError::Changed(..)) || error.is_lack_of_space())
 }
 
 /// Returns the name, shortened if it is very long, of the target of a file's draft.
