@@ -52,7 +52,8 @@ pub struct MountOptions {
     pub delegate_existing: bool,
     /// Read replicas on this host directly from their files (short-circuit reads).
     pub short_circuit: bool,
-    /// Append the time of each snapshot to its name in `.snapshot`, for Samba.
+    /// Append the time of each snapshot to its name in `.snapshot`, for Samba. On a file server's mount, also list only
+    /// names in UTF-8.
     pub snapshot_times: bool,
     /// Adapt modes and lookups to NFS-Ganesha, which exports this mount.
     pub ganesha: bool,

@@ -37,6 +37,19 @@ fn with_team() -> Option<TwoMounts> {
     Some(mounts)
 }
 
+#[test]
+fn ganesha_gets_a_final_error_for_a_directory_with_a_snapshot() {
+    let Some(mounts) = TwoMounts::up_with("60", "nodelegate,ganesha") else { return };
+    mounts.cluster.ok(&["mkdir", "/kept"]);
+    mounts.cluster.ok(&["snapshot", "create", "/kept", "s"]);
+
+    for (mount, errno) in [(&mounts.first, libc::EBUSY), (&mounts.second, libc::EPERM)] {
+        let refusals =
+            [fs::rename(mount.join("kept"), mount.join("moved")), fs::remove_dir(mount.join("kept"))];
+        assert_eq!(refusals.map(|it| it.unwrap_err().raw_os_error()), [Some(errno); 2]);
+    }
+}
+
 /// Has the first mount take `lock` from the second, on which `write` has left uncommitted bytes.
 fn take_lock_during_outage(mounts: &TwoMounts, lock: &File, write: impl FnOnce() -> std::io::Result<()>) {
     let datanodes = ["dn1", "dn2", "dn3"].map(|name| mounts.cluster.pid(name) as libc::pid_t);

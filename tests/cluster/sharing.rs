@@ -2,8 +2,10 @@
 //!
 //! `tests/conformance/smb.sh` and `nfs.sh` have the locks, the permissions and the faults.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpStream};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -61,6 +63,25 @@ fn an_smb_client_and_the_command_read_each_others_files() {
     smbclient(format!("get 10\u{f022}15:Zone.Identifier \"{}\"", text(&back)));
     assert_eq!(fs::read_to_string(back).unwrap(), "ZoneId=3");
     assert_eq!(cluster.ok(&["find", "/projects", "-name", "10*"]), "/projects/10:15\n");
+
+    // A name in Latin-1 is the first in its directory.
+    let (tree, copy) = (cluster.scratch("names"), cluster.scratch("copy"));
+    [&tree, &copy].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
+    for name in [&b"5\xb5m"[..], "5µm".as_bytes(), b"last"] {
+        fs::write(tree.join(OsStr::from_bytes(name)), "x").unwrap();
+    }
+    cluster.ok(&["put", text(&tree), "/projects/"]);
+    cluster.ok(&["chmod", "-R", "755", "/projects/names"]);
+    smbclient(format!("lcd \"{}\"; cd names; prompt; mget *", text(&copy)));
+    assert_eq!(fs::read_dir(copy).unwrap().count(), 2);
+
+    // The running server gets a change.
+    cluster.ok(&["share", "smb", "/projects", "--users", "nobody", "--name", "second"]);
+
+    // As a member of a domain it needs winbind, whose socket would be in /run.
+    await_state(&cluster, "serving");
+    fs::write(format!("{SHARE_DIR}/smb/domain.conf"), "").unwrap();
+    await_state(&cluster, "winbind does not answer");
 }
 
 #[test(smoke)]

@@ -1,5 +1,6 @@
 //! Reading directories.
 
+use std::sync::Once;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -173,12 +174,36 @@ impl MountState {
     async fn page(&self, inode: u64, mut after: Bytes, with_drafts: bool) -> Result<fs::Listing> {
         loop {
             let mut page = self.list_shown(inode, after, PAGE_ENTRIES).await?;
-            let hidden = page.entries.extract_if(.., |entry| !with_drafts && is_draft(entry)).last();
+            let hidden = page
+                .entries
+                .extract_if(.., |entry| {
+                    !with_drafts && is_draft(entry) || self.hides_from_samba(inode, entry)
+                })
+                .last();
             match hidden.filter(|_| page.entries.is_empty() && !page.end) {
                 Some(last) => after = last.name,
                 None => return Ok(page),
             }
         }
+    }
+
+    /// Whether an entry is left out because Samba cannot convert its name. With the module `catia`, Samba 4.17 takes such a name
+    /// for the end of the directory, and its client would miss all further entries without an error.
+    fn hides_from_samba(&self, directory: u64, entry: &DirectoryEntry) -> bool {
+        static WARNING: Once = Once::new();
+        let is_for_samba = self.options.snapshot_times && self.options.is_for_file_server();
+        let is_hidden = is_for_samba && std::str::from_utf8(&entry.name).is_err();
+
+        if is_hidden {
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    directory,
+                    name = %entry.name.escape_ascii(),
+                    "name not listed: Samba needs UTF-8; rename it on another mount; further names are not logged"
+                )
+            });
+        }
+        is_hidden
     }
 
     /// Returns attributes with the number of a directory's parent, or else its `own`.

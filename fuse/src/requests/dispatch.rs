@@ -16,9 +16,10 @@ use cairn_engine::write_back::Request;
 use cairn_host::trace;
 use tokio::runtime::Handle;
 
+use super::errno::for_ganesha;
 use super::execute::{execute, is_unrepeatable, kind_of};
 use crate::device::reply::Reply;
-use crate::device::request::{Header, Operation};
+use crate::device::request::{Header, OP_NAMES, Operation};
 use crate::device::{REQUEST_BYTES, Received};
 use crate::interrupts::{RequestGuard, RequestKind, Signal};
 use crate::kernel_cache::Event;
@@ -39,7 +40,11 @@ struct Unanswered {
 impl Unanswered {
     fn answer(&mut self) {
         let result = std::mem::replace(&mut self.result, Ok(Reply::Empty)).map(Reply::encode);
-        let errno = result.as_ref().err().copied().unwrap_or(0);
+        let mut errno = result.as_ref().err().copied().unwrap_or(0);
+        if self.mount.options.ganesha {
+            errno =
+                for_ganesha(OP_NAMES.get(self.header.opcode as usize).copied().unwrap_or_default(), errno);
+        }
         // Before the reply, so that a program finds its own call in the metrics.
         self.mount.requests.metrics.answered(self.header.opcode, errno, self.since.elapsed());
         self.mount.device.answer(self.header.unique, result.as_deref().map_err(|_| errno));

@@ -41,6 +41,15 @@ pub(crate) fn errno(operation: &'static str, inode: u64, error: &Error) -> i32 {
     number
 }
 
+/// Returns the error number that NFS-Ganesha gets instead of `number`, so that no client repeats a refused call for ever.
+///
+/// Ganesha sends `NFS4ERR_DELAY` for `EAGAIN`, `EBUSY` and `ETIME`, and in later versions for `ETIMEDOUT`. Linux then repeats the
+/// call, and meanwhile blocks the directory for all its users. That is right for an outage, and for a truncation, which is busy
+/// only once. Any other `EBUSY` can last, as that of a directory with snapshots does.
+pub(super) fn for_ganesha(operation: &str, number: i32) -> i32 {
+    if number == libc::EBUSY && operation != "setattr" { libc::EPERM } else { number }
+}
+
 #[cfg(test)]
 mod tests {
     use cairn_proto::ErrorCode;
@@ -61,6 +70,15 @@ mod tests {
         ] {
             assert_eq!(errno("test", 1, &code.into()), number, "{code:?}");
         }
+    }
+
+    #[test]
+    fn only_an_outage_has_an_nfs_client_repeat_a_rename() {
+        let delays = [libc::EAGAIN, libc::EBUSY, libc::ETIME, libc::ETIMEDOUT];
+        let is_repeated =
+            |code: &&ErrorCode| delays.contains(&for_ganesha("rename", errno("rename", 1, &(**code).into())));
+
+        assert_eq!(Vec::from_iter(ErrorCode::ALL.iter().filter(is_repeated)), [&ErrorCode::Timeout]);
     }
 
     #[test]

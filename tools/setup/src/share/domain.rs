@@ -39,10 +39,15 @@ pub fn settings() -> Result<Option<String>> {
 
     // A member without winbind would refuse the users who have passwords on this machine, too.
     let settings = member_settings(&global);
-    if settings.is_some() && programs::run(Command::new("wbinfo").arg("--ping")).is_err() {
+    if settings.is_some() && !winbind_answers() {
         bail!("winbind does not answer; start it, and repeat this command");
     }
     Ok(settings)
+}
+
+/// Whether winbind runs. This waits for as long as it hangs.
+pub fn winbind_answers() -> bool {
+    programs::run(Command::new("wbinfo").arg("--ping")).is_ok()
 }
 
 fn member_settings(global: &str) -> Option<String> {

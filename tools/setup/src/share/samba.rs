@@ -24,9 +24,9 @@ pub const SOFTWARE: Software = Software {
     mount_options: "nodelegate,snapshot_times",
 };
 
-/// The keys for the directories in which Samba writes.
-const STATE_KEYS: [&str; 6] =
-    ["private dir", "binddns dir", "state directory", "cache directory", "lock directory", "pid directory"];
+/// The keys for the directories with Samba's passwords and databases.
+const STATE_KEYS: [&str; 5] =
+    ["private dir", "binddns dir", "state directory", "cache directory", "lock directory"];
 
 /// The settings from [`super::domain`]. Samba ignores the file's absence.
 pub const DOMAIN_CONFIG: &str = "domain.conf";
@@ -74,11 +74,19 @@ pub fn mount_point(dir: &Path, name: &Name) -> PathBuf {
     dir.join("mounts").join(name.as_str())
 }
 
+/// Returns the directory in which the server in `dir` has its sockets and process IDs.
+pub fn state_dir(dir: &Path) -> PathBuf {
+    dir.join("state")
+}
+
 /// Returns the configuration of the server in `dir`. Without `state`, it uses the machine's passwords and domain membership.
+///
+/// It never uses the machine's `samba-dcerpcd`, which winbind starts, and which lists the shares of the machine's `smb.conf`.
+/// To get one of its own, it needs both another `pid directory` and another `ncalrpc dir`.
 pub fn config(dir: &Path, state: Option<&Path>, table: &ShareTable) -> String {
     let state = state.map(Path::display).map(|state| {
         let keys = STATE_KEYS.map(|key| format!("{key} = {state}\n")).concat();
-        format!("{keys}ncalrpc dir = {state}/ncalrpc\nlog file = {state}/log\n")
+        format!("{keys}log file = {state}/log\n")
     });
     let sections = String::from_iter(table.shares.iter().filter_map(|share| section(dir, share)));
     format!(
@@ -92,9 +100,12 @@ load printers = no
 disable spoolss = yes
 usershare max shares = 0
 {SHARE_DEFAULTS}vfs objects = {modules}
+pid directory = {runtime}
+ncalrpc dir = {runtime}/ncalrpc
 {state}include = {domain}
 include = {local}
 {sections}",
+        runtime = state_dir(dir).display(),
         state = state.unwrap_or_default(),
         modules = if table.native_storage { NATIVE_MODULES } else { "shadow_copy2" },
         domain = dir.join(DOMAIN_CONFIG).display(),

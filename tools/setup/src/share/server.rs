@@ -230,11 +230,10 @@ impl Server {
         let text = match self.protocol {
             Protocol::Nfs => ganesha::config(&self.dir, table, &read_if_exists(&local)?.unwrap_or_default())
                 .with_context(|| format!("cannot use {}", local.display()))?,
-            Protocol::Smb if self.is_system => samba::config(&self.dir, None, table),
             Protocol::Smb => {
-                let state = self.dir.join("state");
+                let state = samba::state_dir(&self.dir);
                 fs::create_dir_all(&state).with_context(|| format!("cannot make {}", state.display()))?;
-                samba::config(&self.dir, Some(state.as_path()), table)
+                samba::config(&self.dir, (!self.is_system).then_some(state.as_path()), table)
             }
         };
         let has_changed = read_if_exists(&self.config())?.as_ref() != Some(&text);
@@ -345,8 +344,11 @@ impl Server {
     }
 
     fn tell_samba(&self, message: &[&str]) -> Result<()> {
+        // Not by its name: a server that an earlier version has started has another `pid directory`.
+        let Some(pid) = self.pid() else { return Ok(()) };
+
         let mut command = Command::new("smbcontrol");
-        programs::run(command.arg("-s").arg(self.config()).arg("smbd").args(message))
+        programs::run(command.arg("-s").arg(self.config()).arg(pid.to_string()).args(message))
             .context("the running smbd has not got the change")
     }
 

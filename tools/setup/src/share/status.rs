@@ -17,11 +17,11 @@ use serde_json::{Value, json};
 
 use super::args::{DIR_VARIABLE, Ls};
 use super::mount::Mount;
-use super::samba;
 use super::server::{Protocol, SYSTEM_DIR, Server};
 use super::server_name::ServerName;
 use super::table::{Access, Share, ShareTable};
 use super::words::{Name, joined};
+use super::{domain, samba};
 
 /// Time for a mount or a server to answer. It outlasts an election.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -155,25 +155,32 @@ fn check(server: &Server, table: &ShareTable, share: &Share) -> Result<()> {
     // Only root can read the record of a name.
     let has_record = server.protocol == Protocol::Nfs && geteuid().is_root();
     let name = if has_record { ServerName::of(server, table)? } else { None };
-    ask_cluster(move || {
+    // Calls on a mount wait during an outage.
+    let answer = in_time(move || {
         // Only the leader can answer this.
         statvfs(&mount.point).context("its mount fails")?;
         name.map_or(Ok(()), |name| name.check_machine())
-    })?;
+    });
+    answer.context("its mount gets no answer from the cluster")??;
 
     let port = server.software().port;
     ensure!(server.runs(), "its server is not running");
     ensure!(server.is_port_taken(), "its server does not listen on port {port}");
     ensure!(!is_hung(port), "its server does not answer");
     ensure!(!server.has_left_out(share)?, "its directory was missing when the server started");
+
+    if server.protocol == Protocol::Smb && server.dir.join(samba::DOMAIN_CONFIG).exists() {
+        let answers = in_time(domain::winbind_answers) == Some(true);
+        ensure!(answers, "winbind does not answer, so nobody can log in; run `systemctl restart winbind`");
+    }
     Ok(())
 }
 
-/// Makes calls on a mount in another thread, because they wait during an outage.
-fn ask_cluster(calls: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
+/// Makes calls that may hang in another thread. `None`: they have not ended in time.
+fn in_time<T: Send + 'static>(calls: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(calls()));
-    receiver.recv_timeout(ANSWER_TIMEOUT).ok().context("its mount gets no answer from the cluster")?
+    receiver.recv_timeout(ANSWER_TIMEOUT).ok()
 }
 
 /// The kernel accepts connections for a server that hangs, but only the server can close them.

@@ -121,6 +121,14 @@ fn a_share_without_later_options_has_the_format_of_0_4_0() {
 }
 
 #[test]
+fn samba_does_not_share_the_rpc_server_of_winbind() {
+    let config = samba::config(Path::new("/d"), None, &table(&["smb /a --users anna"]).unwrap());
+
+    assert_has(&config, &["\npid directory = /d/state\n", "\nncalrpc dir = /d/state/ncalrpc\n"]);
+    assert!(!config.contains("private dir"), "the machine's passwords still apply: {config}");
+}
+
+#[test]
 fn a_server_of_0_4_0_keeps_its_modules() {
     let config = |table: &ShareTable| samba::config(Path::new("/d"), None, table);
     let mut old = ShareTable::parse("cluster_id = 'c'\nserver = 'h1'").unwrap();
