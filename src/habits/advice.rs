@@ -93,6 +93,11 @@ fn advice_on_option(typed: &str) -> Option<&'static str> {
         "-u" | "--update" => Some("`cairn sync` copies only what has changed"),
         "-z" | "--compress" => Some("copies are not compressed; leave the option out"),
         "--stats" | "--itemize-changes" => Some("`cairn sync` prints a summary, and with -v each change"),
+        // The options with similar names do something else, or the opposite.
+        "--no-perms" | "--no-owner" | "--no-group" | "--no-times" | "--no-links" | "--link-dest"
+        | "--inplace" | "--copy-links" | "--delete-before" | "--delete-excluded" => {
+            Some("this option of rsync is not supported; `cairn sync --help` lists those that are")
+        }
         "-exec" => Some("pass the paths to another program: `cairn find ... -print0 | xargs -0 ...`"),
         _ => None,
     }
@@ -120,6 +125,10 @@ mod tests {
         {
             let text = printed(words);
             assert!(text.contains("tip: ") && !text.contains("as a value"), "{text}");
+        }
+        for option in ["--no-perms", "--link-dest=old", "--inplace"] {
+            let text = printed(&["cairn", "sync", "-a", option, "a", "cairn:/b"]);
+            assert!(text.contains("not supported") && !text.contains("similar"), "{text}");
         }
         let text = printed(&["cairn", "rm", "--skip-trsh", "/a"]);
         assert!(text.contains("--skip-trash") && !text.contains("as a value"), "{text}");

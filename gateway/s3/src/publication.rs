@@ -79,6 +79,11 @@ impl Publication {
                 return Err(unsupported(format!("{name} has a condition")));
             }
             match action {
+                // An object has only the version `null`, which GetObject publishes.
+                Action::GetObjectVersion if statement.has_action(Action::GetObject) => {}
+                Action::GetObjectVersion => {
+                    return Err(unsupported(format!("{name} needs s3:GetObject beside it")));
+                }
                 Action::GetObject if !resources.keys.is_empty() => self.keys.extend(resources.keys.clone()),
                 Action::ListBucket if resources.has_bucket => {
                     self.prefixes.extend(prefixes.clone().unwrap_or(vec![Pattern::Beginning(String::new())]));
@@ -130,6 +135,7 @@ fn literal(text: &str) -> Result<String> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
     GetObject,
+    GetObjectVersion,
     ListBucket,
     GetBucketLocation,
 }
@@ -138,6 +144,7 @@ impl Action {
     fn parse(name: &str) -> Result<Action> {
         match name.to_ascii_lowercase().as_str() {
             "s3:getobject" => Ok(Action::GetObject),
+            "s3:getobjectversion" => Ok(Action::GetObjectVersion),
             "s3:listbucket" => Ok(Action::ListBucket),
             "s3:getbucketlocation" => Ok(Action::GetBucketLocation),
             _ => Err(unsupported(format!("it has the action {name:?}"))),
@@ -197,6 +204,10 @@ struct Statement {
 }
 
 impl Statement {
+    fn has_action(&self, action: Action) -> bool {
+        self.action.all().iter().any(|name| Action::parse(name).is_ok_and(|named| named == action))
+    }
+
     fn check_allows_everybody(&self) -> Result<()> {
         if self.effect != "Allow" {
             return Err(unsupported(format!("it has the effect {:?}", self.effect)));
@@ -311,6 +322,8 @@ mod tests {
         let objects = parsed(GET).unwrap();
         assert_eq!(["p", "p/a", "pa", "q/p"].map(|key| objects.has_key(key)), [true, true, true, false]);
         assert!(!objects.lists("p") && !objects.allows("PutObject", "p", ""));
+        let with_versions = GET.replace(r#""s3:GetObject""#, r#"["s3:GetObjectVersion","s3:GetObject"]"#);
+        assert_eq!(parsed(&with_versions).unwrap(), objects);
 
         let listing = |operator: &str, prefix: &str| {
             let fields = GET.replace("GetObject", "ListBucket").replace("/p*", "");
@@ -333,6 +346,7 @@ mod tests {
             ("Principal", "NotPrincipal"),
             ("GetObject", "*"),
             ("GetObject", "ListBucket"),
+            ("GetObject", "GetObjectVersion"),
             ("b/p*", "b2/p*"),
             ("b/p*", "b*"),
             ("p*", "*.png"),
