@@ -45,6 +45,7 @@ verify-all: verify semver stress-tests
     just explore 1800
     just explore 1200 --doors
     tests/upgrade.sh
+    just regressions
     just hosts
     just kernels
     just conformance all
@@ -132,6 +133,11 @@ endurance $SECONDS_TO_RUN='5400' $LIVE='10G' $DIRECTORY='target/endurance' $OUTP
 # Other people's test suites against a mounted cluster: `just conformance pjdfstest`, or `all`.
 conformance *SUITES='all': measure
     tests/conformance/run.sh {{SUITES}}
+
+# Everyday work of real programs with the last release and with this build, compared: `just regressions [OLD [NEW]] --only 'smb-*'`. Needs root.
+[positional-arguments]
+regressions *PROGRAMS_AND_FLAGS:
+    tests/regressions/run.py "$@"
 
 # A whole cluster in one thread, once for each seed: `just sim 0..100000`.
 sim SEEDS='0..1000' JOBS='1':

@@ -36,8 +36,8 @@ USE_ALL_PARTS = {"explorer", "install", "readme", "tutorial"}
 STANDALONE = {"cairn-formats", "cairn-scale", "cairn-sim"}
 # `cargo test` runs nothing of these, unless a source file reads them.
 NOT_COMPILED = re.compile(
-    r"(docs|deploy|bench|\.ci|\.github|tests/(conformance|gate|hosts|kernels))/.*"
-    r"|[^/]*\.md|tests/upgrade\.sh|justfile|LICENSE|\.gitignore|(book|clippy|deny|rustfmt)\.toml"
+    r"(docs|deploy|bench|\.ci|\.github|tests/(conformance|gate|hosts|kernels|regressions))/.*"
+    r"|[^/]*\.md|tests/(released|upgrade)\.sh|justfile|LICENSE|\.gitignore|(book|clippy|deny|rustfmt)\.toml"
 )
 
 
