@@ -37,7 +37,7 @@ impl Logs {
 impl Program for Logs {
     fn set_up(round: &Round) -> Logs {
         round.sh(Side::Cut, r#"chmod 755 "$SHARED"; : > "$SHARED/Cut.log""#).unwrap();
-        let method = if round.seed % 2 == 0 { "copytruncate" } else { "create" };
+        let method = if round.seed.is_multiple_of(2) { "copytruncate" } else { "create" };
         Logs { method, rotating: Mutex::default(), synced: Mutex::default() }
     }
 
