@@ -161,6 +161,11 @@ impl Stage {
         let _ = self.actions.send(Box::new(move |cluster| cluster.machines.freeze(place, time)));
     }
 
+    /// Ends the audits of policies, each of which reads the whole namespace.
+    pub async fn end_audits(&self) {
+        self.change(|cluster| cluster.audited.store(u64::MAX, Ordering::Relaxed)).await;
+    }
+
     /// Starts further datanodes. Returns the addresses and disks of all.
     pub async fn add_datanodes(&self, count: usize) -> Vec<(String, SimulatedDisk)> {
         self.change(move |cluster| {

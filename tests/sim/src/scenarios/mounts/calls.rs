@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 
@@ -9,21 +10,31 @@ use super::kernel::{Linux, Opcode, Sys, fields};
 use super::page_cache::{ALL, PAGE};
 use crate::machine::now;
 
-const ROOT: u64 = 1;
+pub const ROOT: u64 = 1;
 const KEEP_CACHE: u32 = 2;
 /// Size of `fuse_entry_out`.
 const ENTRY_BYTES: usize = 128;
 /// The only extended attribute that programs use.
-const XATTR: &[u8] = b"user.tag\0";
+pub const XATTR: &[u8] = b"user.tag\0";
 
 /// An open file, which is also mapped.
 pub struct Fd {
     linux: Arc<Linux>,
-    node: u64,
+    pub node: u64,
     handle: u64,
     flags: i32,
     /// Who has opened it, and takes its locks.
     uid: u32,
+}
+
+/// What `setattr` changes.
+#[derive(Clone, Copy)]
+pub enum Attribute {
+    Mode(u32),
+    Size(u64),
+    /// Of access and modification, in nanoseconds since 1970.
+    Times(i64),
+    TimesNow,
 }
 
 /// Returns a time to live in nanoseconds, from the offsets of its two fields.
@@ -57,7 +68,7 @@ impl Linux {
         Ok((node, path))
     }
 
-    async fn find(&self, path: &str) -> Sys<u64> {
+    pub async fn find(&self, path: &str) -> Sys<u64> {
         Ok(self.entry(Opcode::Lookup, self.walk(path).await?, &[]).await?.0)
     }
 
@@ -65,10 +76,28 @@ impl Linux {
         self.entry(Opcode::Mkdir, self.walk(path).await?, &[0o755, 0]).await.map(drop)
     }
 
+    pub async fn symlink(&self, path: &str, target: &str) -> Sys {
+        let (parent, name) = self.walk(path).await?;
+        self.entry(Opcode::Symlink, (parent, &format!("{name}\0{target}")), &[]).await.map(drop)
+    }
+
+    pub async fn link(&self, node: u64, path: &str) -> Sys {
+        let (parent, name) = self.walk(path).await?;
+        self.request(Opcode::Link, parent, &[&node.to_ne_bytes(), name.as_bytes(), &[0]]).await.map(drop)
+    }
+
     pub async fn unlink(&self, path: &str) -> Sys {
+        self.remove(Opcode::Unlink, path).await
+    }
+
+    pub async fn rmdir(&self, path: &str) -> Sys {
+        self.remove(Opcode::Rmdir, path).await
+    }
+
+    async fn remove(&self, opcode: Opcode, path: &str) -> Sys {
         self.find(path).await?;
         let (parent, name) = self.walk(path).await?;
-        self.request(Opcode::Unlink, parent, &[name.as_bytes(), &[0]]).await.map(drop)
+        self.request(opcode, parent, &[name.as_bytes(), &[0]]).await.map(drop)
     }
 
     pub async fn rename(&self, from: &str, to: &str) -> Sys {
@@ -79,9 +108,42 @@ impl Linux {
     }
 
     pub async fn set_tag(&self, path: &str, tag: u8) -> Sys {
-        self.request(Opcode::SetXattr, self.find(path).await?, &[&fields(&[], &[1, 0, 0, 0]), XATTR, &[tag]])
-            .await
-            .map(drop)
+        self.set_xattr(self.find(path).await?, XATTR, &[tag]).await
+    }
+
+    /// `name` ends with a NUL.
+    pub async fn set_xattr(&self, node: u64, name: &[u8], value: &[u8]) -> Sys {
+        let sizes = fields(&[], &[value.len() as u32, 0, 0, 0]);
+        self.request(Opcode::SetXattr, node, &[&sizes, name, value]).await.map(drop)
+    }
+
+    /// Changes an attribute without a descriptor.
+    pub async fn set_attr(&self, node: u64, attribute: Attribute) -> Sys {
+        const SECOND_NS: i64 = 1_000_000_000;
+        // The bits of `FATTR_*`.
+        let (valid, size, time_ns, mode) = match attribute {
+            Attribute::Mode(mode) => (0x1, 0, 0, mode),
+            Attribute::Size(size) => (0x8, size, 0, 0),
+            Attribute::Times(time_ns) => (0x30, 0, time_ns, 0),
+            Attribute::TimesNow => (0x1b0, 0, 0, 0),
+        };
+        let (seconds, nanoseconds) = ((time_ns / SECOND_NS) as u64, (time_ns % SECOND_NS) as u32);
+        let values =
+            fields(&[0, size, 0, seconds, seconds, 0], &[nanoseconds, nanoseconds, 0, mode, 0, 0, 0, 0]);
+        let reply = self.request(Opcode::SetAttr, node, &[&fields(&[], &[valid, 0]), &values]).await?;
+
+        let version = self.inode(node).version;
+        self.apply_attr(node, version, &reply[16..], ttl_ns(&reply, 0, 8)).await;
+        Ok(())
+    }
+
+    /// Reads the first entries of a directory, and ignores them.
+    pub async fn list(&self, path: &str) -> Sys {
+        let node = self.find(path).await?;
+        let handle = self.request(Opcode::OpenDir, node, &[&[0; 8]]).await?.get_u64_ne();
+        let ask = fields(&[handle, 0], &[PAGE as u32, 0, 0, 0, 0, 0]);
+        let listed = self.request(Opcode::ReadDir, node, &[&ask]).await;
+        self.request(Opcode::ReleaseDir, node, &[&fields(&[handle, 0, 0], &[])]).await.and(listed).map(drop)
     }
 
     /// Returns the extended attribute; 0: there is none.
@@ -98,18 +160,26 @@ impl Linux {
 
     /// `O_CREAT` is for new names only.
     pub async fn open(self: &Arc<Self>, path: &str, flags: i32) -> Sys<Fd> {
-        self.open_as(0, path, flags).await
+        self.open_as(self.uid.load(Ordering::Relaxed), path, flags).await
     }
 
-    /// To the mount, all callers of one user are one program. A new file is always root's.
+    /// To the mount, all callers of one user are one program. A new file is that of the thread's user.
     pub async fn open_as(self: &Arc<Self>, uid: u32, path: &str, flags: i32) -> Sys<Fd> {
-        let (node, mut opened) = if flags & libc::O_CREAT != 0 {
-            self.entry(Opcode::Create, self.walk(path).await?, &[(flags | libc::O_EXCL) as u32, 0o644, 0, 0])
-                .await?
-        } else {
-            let node = self.find(path).await?;
-            (node, self.request_as(uid, Opcode::Open, node, &[&fields(&[], &[flags as u32, 0])]).await?)
-        };
+        if flags & libc::O_CREAT == 0 {
+            return self.open_node(uid, self.find(path).await?, flags).await;
+        }
+        let ask = [(flags | libc::O_EXCL) as u32, 0o644, 0, 0];
+        let (node, opened) = self.entry(Opcode::Create, self.walk(path).await?, &ask).await?;
+        Ok(self.install(uid, node, flags, opened).await)
+    }
+
+    pub async fn open_node(self: &Arc<Self>, uid: u32, node: u64, flags: i32) -> Sys<Fd> {
+        let opened = self.request_as(uid, Opcode::Open, node, &[&fields(&[], &[flags as u32, 0])]).await?;
+        Ok(self.install(uid, node, flags, opened).await)
+    }
+
+    /// Applies a `fuse_open_out`.
+    async fn install(self: &Arc<Self>, uid: u32, node: u64, flags: i32, mut opened: Bytes) -> Fd {
         let handle = opened.get_u64_ne();
         self.inode(node).writers.extend((flags & libc::O_RDWR != 0).then_some(handle));
         if flags & libc::O_TRUNC != 0 {
@@ -117,7 +187,7 @@ impl Linux {
         } else if opened.get_u32_ne() & KEEP_CACHE == 0 {
             self.drop_pages(node, ALL).await;
         }
-        Ok(Fd { linux: self.clone(), node, handle, flags, uid })
+        Fd { linux: self.clone(), node, handle, flags, uid }
     }
 
     pub async fn read_file(self: &Arc<Self>, path: &str) -> Sys<Vec<u8>> {
@@ -233,11 +303,23 @@ impl Fd {
     }
 
     pub async fn close(self) -> Sys {
+        let flushed = self.flush().await;
+        self.request(Opcode::Release, &[0, 0], &[], &[]).await.and(flushed)
+    }
+
+    /// As [`Fd::close`], but like Linux, it does not wait for the release.
+    pub async fn close_at_once(self) -> Sys {
+        let flushed = self.flush().await;
+        self.linux.queue.lock().push(0, Opcode::Release, self.node, &[&fields(&[self.handle, 0, 0], &[])]);
+        flushed
+    }
+
+    async fn flush(&self) -> Sys {
         let flushed = match self.linux.write_back(self.node).await {
             Ok(()) => self.request(Opcode::Flush, &[0, 0], &[], &[]).await,
             failed => failed,
         };
         self.linux.inode(self.node).writers.retain(|handle| *handle != self.handle);
-        self.request(Opcode::Release, &[0, 0], &[], &[]).await.and(flushed)
+        flushed
     }
 }

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, Bytes};
@@ -32,9 +34,12 @@ pub enum Opcode {
     Lookup = 1,
     GetAttr = 3,
     SetAttr = 4,
+    Symlink = 6,
     Mkdir = 9,
     Unlink = 10,
+    Rmdir = 11,
     Rename = 12,
+    Link = 13,
     Open = 14,
     Read = 15,
     Write = 16,
@@ -44,8 +49,12 @@ pub enum Opcode {
     GetXattr = 22,
     Flush = 25,
     Init = 26,
+    OpenDir = 27,
+    ReadDir = 28,
+    ReleaseDir = 29,
     SetLockWait = 33,
     Create = 35,
+    Interrupt = 36,
     Fallocate = 43,
     SyncFs = 50,
 }
@@ -56,6 +65,10 @@ pub fn fields(long: &[u64], short: &[u32]) -> Vec<u8> {
         .flat_map(|field| field.to_ne_bytes())
         .chain(short.iter().flat_map(|field| field.to_ne_bytes()))
         .collect()
+}
+
+fn has_opcode(message: &[u8], opcode: Opcode) -> bool {
+    (&message[4..]).get_u32_ne() == opcode as u32
 }
 
 /// Waits until `look` finds something.
@@ -72,6 +85,8 @@ pub async fn sleep(millis: u64) {
 pub struct Linux {
     pub queue: Mutex<Queue>,
     pub inodes: Mutex<BTreeMap<u64, Inode>>,
+    /// The user of the thread that runs.
+    pub uid: AtomicU32,
     threads: Mutex<Vec<BoxFuture<'static, ()>>>,
     /// Notified when a thread may be able to go on.
     pub changed: Notify,
@@ -108,8 +123,27 @@ impl Queue {
         self.capabilities = (&reply[12..]).get_u32_ne();
     }
 
-    pub fn read(&mut self) -> Option<&[u8]> {
-        Some(&self.unanswered[&self.unread.pop_front()?])
+    pub fn read(&mut self) -> Option<Vec<u8>> {
+        let unique = self.unread.pop_front()?;
+        match &self.unanswered[&unique] {
+            // It gets no answer.
+            message if has_opcode(message, Opcode::Interrupt) => self.unanswered.remove(&unique),
+            message => Some(message.clone()),
+        }
+    }
+
+    /// Sends a signal to each thread that waits for an answer. None waits for a release.
+    pub fn interrupt_all(&mut self) {
+        let is_awaited = |(unique, message): &(&u64, &Vec<u8>)| {
+            !self.unread.contains(unique) && !has_opcode(message, Opcode::Release)
+        };
+        for unique in Vec::from_iter(self.unanswered.iter().filter(is_awaited).map(|(unique, _)| *unique)) {
+            self.push(0, Opcode::Interrupt, 0, &[&unique.to_ne_bytes()]);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.unanswered.is_empty()
     }
 
     /// False: no such request waits.
@@ -131,7 +165,19 @@ impl Queue {
 
 impl Linux {
     pub async fn request(&self, opcode: Opcode, node: u64, parts: &[&[u8]]) -> Sys<Bytes> {
-        self.request_as(0, opcode, node, parts).await
+        self.request_as(self.uid.load(Ordering::Relaxed), opcode, node, parts).await
+    }
+
+    /// Makes calls as another user than root.
+    pub async fn as_user<T>(&self, uid: u32, calls: impl Future<Output = T>) -> T {
+        let mut calls = pin!(calls);
+        poll_fn(|context| {
+            let outer = self.uid.swap(uid, Ordering::Relaxed);
+            let polled = calls.as_mut().poll(context);
+            self.uid.store(outer, Ordering::Relaxed);
+            polled
+        })
+        .await
     }
 
     pub async fn request_as(&self, uid: u32, opcode: Opcode, node: u64, parts: &[&[u8]]) -> Sys<Bytes> {

@@ -11,6 +11,7 @@ mod owner;
 mod page_cache;
 mod process;
 mod program;
+mod returns;
 mod revocations;
 mod shared;
 
@@ -34,6 +35,11 @@ pub use self::long_outage::{
 use self::owner::Owner;
 use self::process::Process;
 use self::program::{Flags, Program};
+pub use self::returns::{
+    failed_calls_have_no_effect_after_a_return, killed_calls_have_no_effect_after_a_return,
+    long_programs_keep_the_rule_of_a_return, nobody_builds_on_what_a_session_has_lost,
+    short_programs_keep_the_rule_of_a_return,
+};
 pub use self::revocations::{
     a_commit_that_has_timed_out_is_applied_once, a_cut_off_mount_loses_only_the_names_in_a_changed_directory,
     a_cut_off_mount_loses_only_what_a_taken_lock_covers,

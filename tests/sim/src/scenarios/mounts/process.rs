@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use cairn_engine::{Cluster, Config};
+use cairn_engine::{Cluster, Config, Recovery};
 use cairn_fuse::{Inheritance, Kernel, MountOptions, PolledMount};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -35,11 +35,18 @@ pub struct Process {
     pub name: &'static str,
     pub place: Id,
     pub linux: Arc<Linux>,
-    configure: fn(&mut Config),
+    settings: Settings,
     net: Net,
     servers: Vec<Id>,
     life: Mutex<Life>,
     to_leave: Notify,
+}
+
+/// How a mount differs from the usual one.
+#[derive(Clone, Copy)]
+pub struct Settings {
+    pub configure: fn(&mut Config),
+    pub recovery: Recovery,
 }
 
 #[derive(Default)]
@@ -76,10 +83,15 @@ impl Process {
 
     /// As [`Process::mount`], with changes to the usual configuration.
     pub async fn mount_with(stage: &Stage, name: &'static str, configure: fn(&mut Config)) -> Arc<Process> {
+        Process::mount_as(stage, name, Settings { configure, recovery: Recovery::Soft }).await
+    }
+
+    /// As [`Process::mount_with`], for a mount that may be hard.
+    pub async fn mount_as(stage: &Stage, name: &'static str, settings: Settings) -> Arc<Process> {
         let linux = Arc::<Linux>::default();
         let offer = fields(&[], &[7, 47, 0, u32::MAX, u32::MAX]);
         let init = linux.queue.lock().push(0, Opcode::Init, 0, &[&offer]);
-        let process = Process::start(stage, name, configure, linux, None);
+        let process = Process::start(stage, name, settings, linux, None);
         process.until_serving().await;
         process.linux.queue.lock().finish_init(init);
         process
@@ -89,7 +101,7 @@ impl Process {
     pub async fn successor(&self, stage: &Stage) -> Arc<Process> {
         self.kill();
         stage.end(self.place).await;
-        Process::start(stage, self.name, self.configure, self.linux.clone(), self.life.lock().ledger.take())
+        Process::start(stage, self.name, self.settings, self.linux.clone(), self.life.lock().ledger.take())
     }
 
     /// Has a client begin to take over from this process, which has left, and stop once its session is in the ledger.
@@ -108,7 +120,7 @@ impl Process {
     fn start(
         stage: &Stage,
         name: &'static str,
-        configure: fn(&mut Config),
+        settings: Settings,
         linux: Arc<Linux>,
         ledger: Option<File>,
     ) -> Arc<Process> {
@@ -116,13 +128,13 @@ impl Process {
         let usual = config(&session_name(name), &stage.addresses, env);
         let mut config =
             Config { delegate: true, delegate_existing: true, operation_timeout: TIMEOUT, ..usual };
-        configure(&mut config);
+        (settings.configure)(&mut config);
         let (net, life) = (stage.net.clone(), Mutex::new(Life { ledger, ..Life::default() }));
         let process = Arc::new(Process {
             name,
             place,
             linux,
-            configure,
+            settings,
             net,
             servers: stage.servers(),
             life,
@@ -181,6 +193,7 @@ impl Process {
         let ledger = self.life.lock().ledger.as_ref().map(File::try_clone).transpose()?;
         let mount = if let Some(ledger) = ledger {
             let (inheritance, cluster) = (Inheritance::new(device, ledger)?, Cluster::connect(config).await?);
+            cluster.set_recovery(self.settings.recovery);
             let claim = loop {
                 match inheritance.claim(&cluster).await {
                     Ok(claim) => break claim,
@@ -192,6 +205,7 @@ impl Process {
         } else {
             let cluster = Cluster::connect(config).await?;
             cluster.open_session().await?;
+            cluster.set_recovery(self.settings.recovery);
             let mount = PolledMount::new(cluster, options, device).await?;
             self.life.lock().ledger = Some(mount.ledger()?);
             mount
@@ -253,7 +267,7 @@ impl Kernel for Device {
         let mut queue = self.0.linux.queue.lock();
         let message = if self.0.is_dead() { None } else { queue.read() };
         let message = message.ok_or(io::Error::from_raw_os_error(libc::EAGAIN))?;
-        buffer[..message.len()].copy_from_slice(message);
+        buffer[..message.len()].copy_from_slice(&message);
         Ok(message.len())
     }
 

@@ -1,0 +1,191 @@
+//! What is stored when the mount returns, and who has lost something: invariants 1, 2, 4, 5 and 6.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::history::{Call, History, Phase, Trouble, User};
+use super::order::{Acknowledged, Order, Place};
+use super::posix::Client;
+use super::tree::{Change, Edit, Id, Time, Tree};
+use super::{Invariant, Violation};
+
+/// How far the mount had come when it was cut off. Its programs cannot tell.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// Number of changes that had reached the leader.
+    pub sent: usize,
+    /// Whether that includes the writes to open files among them.
+    pub has_open_writes: bool,
+}
+
+impl Progress {
+    fn includes(self, position: usize, acknowledged: &Acknowledged) -> bool {
+        position < self.sent && (self.has_open_writes || acknowledged.place != Place::None)
+    }
+}
+
+/// Whether something is so. A mount may not know what it has lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Certainty {
+    #[default]
+    No,
+    Perhaps,
+    Yes,
+}
+
+pub struct Outage {
+    pub tree: Tree,
+    /// The bytes that the cluster has just before the return.
+    pub synced_bytes: BTreeSet<u8>,
+    /// The users who have lost a change that has a place.
+    pub stopped: BTreeMap<User, Certainty>,
+    /// Whether anything may be lost, if only a write.
+    pub has_loss: bool,
+    /// The inodes that may report a loss.
+    pub damaged: BTreeSet<Id>,
+    /// The files whose descriptors store nothing any more.
+    pub broken: BTreeSet<Id>,
+    /// For each inode that a lost change would have changed, the reason why it must not.
+    pub reasons: BTreeMap<Id, Invariant>,
+    pub violations: Vec<Violation>,
+    /// The inodes that the other client has changed or locked.
+    touched: BTreeSet<Id>,
+}
+
+impl Outage {
+    pub fn of(history: &History, order: &Order, progress: Progress) -> Outage {
+        let mut outage = Outage {
+            tree: Tree::new(),
+            synced_bytes: BTreeSet::new(),
+            stopped: BTreeMap::new(),
+            has_loss: history.trouble == Trouble::SessionEnd,
+            damaged: BTreeSet::new(),
+            broken: BTreeSet::new(),
+            reasons: order.spared.iter().map(|id| (*id, Invariant::FailedCalls)).collect(),
+            violations: Vec::new(),
+            touched: BTreeSet::new(),
+        };
+        let all = order.changes.iter().enumerate();
+        let (sent, unsent): (Vec<_>, Vec<_>) =
+            all.partition(|(position, it)| progress.includes(*position, it));
+
+        sent.iter().for_each(|(_, it)| outage.tree.apply(&it.change, Time::BeforeReturn));
+        outage.run_other_client(history);
+        outage.synced_bytes = outage.tree.bytes();
+
+        let first_lost = match history.trouble {
+            Trouble::SessionEnd => 0,
+            _ => unsent.iter().position(|(_, it)| outage.conflicts(it)).unwrap_or(unsent.len()),
+        };
+        for (_, lost) in unsent[first_lost..].iter().filter(|(_, it)| it.place != Place::None) {
+            outage.lose(lost);
+        }
+
+        if history.trouble == Trouble::SessionEnd {
+            outage.end_session(order);
+            return outage;
+        }
+        let mut written = Vec::new();
+        for (index, &(position, acknowledged)) in unsent.iter().enumerate() {
+            match acknowledged.change {
+                Change::Content(file, _) if acknowledged.place == Place::None => {
+                    written.extend(outage.store_open_write(order, position, progress).then_some(file));
+                }
+                _ if index < first_lost => outage.tree.apply(&acknowledged.change, Time::Arrival(position)),
+                _ => {}
+            }
+        }
+        written.into_iter().for_each(|file| outage.forget_order_of_times(file));
+        outage
+    }
+
+    fn run_other_client(&mut self, history: &History) {
+        let mut client = Client::other();
+        for record in &history.other {
+            match (record.result, client.interpret(&self.tree, record)) {
+                (Ok(()), Ok(Some(change))) => {
+                    self.touched.extend(change.inodes());
+                    self.tree.apply(&change, Time::BeforeReturn);
+                }
+                (Ok(()), Ok(None)) if matches!(record.call, Call::Lock(_)) => {
+                    self.touched.extend(client.file(record.slot));
+                }
+                (Ok(()), Ok(None)) | (Err(_), Err(_)) => {}
+                _ => {
+                    self.violations.push(Invariant::Order.broken(format!("the other mount finds: {record}")))
+                }
+            }
+        }
+    }
+
+    /// Invariant 2. To be called before any unsent change is applied.
+    fn conflicts(&self, acknowledged: &Acknowledged) -> bool {
+        match &acknowledged.change {
+            _ if acknowledged.place == Place::None => false,
+            Change::Content(file, edits) if edits.iter().all(|edit| matches!(edit, Edit::Append(_))) => {
+                self.touched.contains(file) && self.tree.names_of(*file) == 0
+            }
+            change => change.inodes().iter().any(|id| self.touched.contains(id)),
+        }
+    }
+
+    fn lose(&mut self, lost: &Acknowledged) {
+        self.has_loss = true;
+        self.damaged.extend(lost.change.inodes());
+        self.stopped.insert(lost.user, Certainty::Yes);
+
+        let reason = if self.conflicts(lost) { Invariant::NoUndoing } else { Invariant::Order };
+        lost.change.inodes().into_iter().for_each(|id| _ = self.reasons.entry(id).or_insert(reason));
+
+        self.broken.extend(match lost.change {
+            Change::Create(entry, _) | Change::Remove(entry) => Some(entry.inode),
+            Change::Rename { replaced, .. } => replaced,
+            Change::Mode(file, _) | Change::Content(file, _) => Some(file),
+            Change::Link(_) | Change::Tag(..) | Change::Time(..) => None,
+        });
+    }
+
+    /// The mount loses its writes, too, and does not learn what has become of its last message.
+    fn end_session(&mut self, order: &Order) {
+        for acknowledged in &order.changes[order.synced..] {
+            self.damaged.extend(acknowledged.change.inodes());
+            if let Change::Content(file, _) = acknowledged.change {
+                self.broken.insert(file);
+            }
+            if acknowledged.phase == Phase::Connected && acknowledged.place != Place::None {
+                self.stopped.entry(acknowledged.user).or_insert(Certainty::Perhaps);
+            }
+        }
+    }
+
+    /// Returns whether the write is stored.
+    fn store_open_write(&mut self, order: &Order, position: usize, progress: Progress) -> bool {
+        let change = &order.changes[position].change;
+        let file = change.inodes()[0];
+        if self.broken.contains(&file) {
+            self.reasons.entry(file).or_insert(Invariant::NoBuildingOnLoss);
+            return false;
+        }
+        self.has_loss |= self.touched.contains(&file) && self.tree.names_of(file) == 0;
+
+        // A time that was set after the write stays, also if it has arrived first.
+        let mtime = self.tree.inode(file).mtime;
+        let mut sent_later = order.changes.iter().take(progress.sent).skip(position);
+        self.tree.apply(change, Time::AfterReturn);
+        if matches!(mtime, Time::Set(_))
+            && sent_later.any(|it| matches!(it.change, Change::Time(id, Some(_)) if id == file))
+        {
+            self.tree.inode(file).mtime = mtime;
+        }
+        true
+    }
+
+    /// A write to an open file may arrive before or after any change.
+    fn forget_order_of_times(&mut self, file: Id) {
+        let inode = self.tree.inode(file);
+        for time in [&mut inode.mtime, &mut inode.ctime] {
+            if let Time::Arrival(_) = time {
+                *time = Time::AfterReturn;
+            }
+        }
+    }
+}
