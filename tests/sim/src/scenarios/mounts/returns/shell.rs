@@ -61,6 +61,17 @@ impl Shell {
         self.call(Call::Close).await
     }
 
+    /// Rewrites both files at once. Without the space that this has claimed, an `open` with `O_TRUNC` waits for the cluster.
+    pub async fn claim_space(&mut self) -> Sys {
+        for target in [&LOG, &DOC] {
+            self.begin(USERS[0]);
+            self.use_kept(target.path, O_WRONLY | O_TRUNC).await?;
+            self.write(target.letter).await?;
+        }
+        self.close_all().await;
+        Ok(())
+    }
+
     /// Opens the descriptor that a step will write through, if it has one.
     pub async fn prepare(&mut self, step: Step) -> Sys {
         self.begin(step.user);

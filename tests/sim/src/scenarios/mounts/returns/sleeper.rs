@@ -68,6 +68,10 @@ impl Sleeper {
                 shell.make_top().await?;
             }
             shell.make_files().await?;
+            if case.steps().any(|step| matches!(step.operation, Operation::Rewrite | Operation::TruncateOpen))
+            {
+                shell.claim_space().await?;
+            }
             for step in case.steps() {
                 shell.prepare(*step).await?;
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{Call, History, Phase, ROOT, Record, Slot, User};
+use super::history::{Call, History, Phase, ROOT, Record, Slot, Trouble, User};
 use super::outage::{Certainty, Outage};
 use super::posix::{Client, Impossible};
 use super::tree::{Change, Time};
@@ -13,7 +13,8 @@ pub struct Later {
     /// The bytes that these calls have removed from their last file, each with the caller.
     pub given_up: BTreeMap<u8, User>,
     client: Client,
-    stopped: BTreeMap<User, Certainty>,
+    trouble: Trouble,
+    blocked: BTreeMap<User, Certainty>,
     /// The descriptors of files that have lost something on which their writes rest.
     broken: BTreeSet<Slot>,
 }
@@ -26,8 +27,9 @@ impl Later {
             .map(|record| record.slot)
             .filter(|slot| client.file(*slot).is_some_and(|file| outage.broken.contains(&file)))
             .collect();
-        let stopped = outage.stopped.clone();
-        let mut later = Later { outage, given_up: BTreeMap::new(), client, stopped, broken };
+        let blocked = outage.blocked.clone();
+        let mut later =
+            Later { outage, given_up: BTreeMap::new(), client, trouble: history.trouble, blocked, broken };
 
         for record in history.own.iter().filter(|record| record.ended == Phase::Returned) {
             let effect = later.client.interpret(&later.outage.tree, record);
@@ -41,16 +43,16 @@ impl Later {
     }
 
     fn check(&self, record: &Record, effect: &Result<Option<Change>, Impossible>) -> Option<Violation> {
-        let stopped = self.stopped.get(&record.user).copied().unwrap_or_default();
-        let is_barred = record.call.needs_acceptance() && stopped != Certainty::No;
+        let blocked = self.blocked.get(&record.user).copied().unwrap_or_default();
+        let is_barred = record.call.needs_acceptance() && blocked != Certainty::No;
         let is_removed =
             self.client.file(record.slot).is_some_and(|file| self.outage.tree.names_of(file) == 0);
 
         let (invariant, what) = match (record.result, effect) {
-            (Ok(()), _) if is_barred && stopped == Certainty::Yes => {
+            (Ok(()), _) if is_barred && blocked == Certainty::Yes => {
                 (Invariant::NoBuildingOnLoss, "a user goes on after a loss")
             }
-            (Ok(()), _) if record.call == Call::SyncFs && stopped == Certainty::Yes => {
+            (Ok(()), _) if record.call == Call::SyncFs && blocked == Certainty::Yes => {
                 (Invariant::NoBuildingOnLoss, "a loss is not reported")
             }
             (Ok(()), Err(Impossible)) if !self.broken.contains(&record.slot) => {
@@ -58,17 +60,20 @@ impl Later {
             }
             (Ok(()), _) | (Err(_), Err(Impossible)) => return None,
 
-            // Only a user who is stopped, and root, need to accept anything.
+            // Only a user who is blocked, and root, need to accept anything.
             (Err(_), _) if record.call == Call::AcceptLoss => {
-                match record.user == ROOT || stopped == Certainty::Yes {
+                match record.user == ROOT || blocked == Certainty::Yes {
                     true => (Invariant::NoBuildingOnLoss, "a loss cannot be accepted"),
                     false => return None,
                 }
             }
             (Err(_), _) if is_removed => return None,
             (Err(libc::EIO), _) if is_barred => return None,
-            (Err(_), _) if is_barred && stopped == Certainty::Yes => {
-                (Invariant::NoBuildingOnLoss, "a stopped user gets another error than EIO")
+            (Err(_), _) if is_barred && blocked == Certainty::Yes => {
+                (Invariant::NoBuildingOnLoss, "a blocked user gets another error than EIO")
+            }
+            (Err(libc::EIO), _) if record.began == Phase::Silent && self.trouble == Trouble::SessionEnd => {
+                return None;
             }
             (Err(_), _) if self.meets_loss(record) => return None,
             (Err(_), _) => (Invariant::NothingElseLost, "a call fails without a loss"),
@@ -87,7 +92,7 @@ impl Later {
 
     fn apply(&mut self, record: &Record, change: Option<Change>) {
         if record.call == Call::AcceptLoss {
-            self.stopped.retain(|user, _| ![ROOT, *user].contains(&record.user));
+            self.blocked.retain(|user, _| ![ROOT, *user].contains(&record.user));
         }
 
         let Some(change) = change.filter(|_| !self.broken.contains(&record.slot)) else { return };

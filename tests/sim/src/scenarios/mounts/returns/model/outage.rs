@@ -37,7 +37,7 @@ pub struct Outage {
     /// The bytes that the cluster has just before the return.
     pub synced_bytes: BTreeSet<u8>,
     /// The users who have lost a change that has a place.
-    pub stopped: BTreeMap<User, Certainty>,
+    pub blocked: BTreeMap<User, Certainty>,
     /// Whether anything may be lost, if only a write.
     pub has_loss: bool,
     /// The inodes that may report a loss.
@@ -56,7 +56,7 @@ impl Outage {
         let mut outage = Outage {
             tree: Tree::new(),
             synced_bytes: BTreeSet::new(),
-            stopped: BTreeMap::new(),
+            blocked: BTreeMap::new(),
             has_loss: history.trouble == Trouble::SessionEnd,
             damaged: BTreeSet::new(),
             broken: BTreeSet::new(),
@@ -131,7 +131,7 @@ impl Outage {
     fn lose(&mut self, lost: &Acknowledged) {
         self.has_loss = true;
         self.damaged.extend(lost.change.inodes());
-        self.stopped.insert(lost.user, Certainty::Yes);
+        self.blocked.insert(lost.user, Certainty::Yes);
 
         let reason = if self.conflicts(lost) { Invariant::NoUndoing } else { Invariant::Order };
         lost.change.inodes().into_iter().for_each(|id| _ = self.reasons.entry(id).or_insert(reason));
@@ -152,7 +152,7 @@ impl Outage {
                 self.broken.insert(file);
             }
             if acknowledged.phase == Phase::Connected && acknowledged.place != Place::None {
-                self.stopped.entry(acknowledged.user).or_insert(Certainty::Perhaps);
+                self.blocked.entry(acknowledged.user).or_insert(Certainty::Perhaps);
             }
         }
     }

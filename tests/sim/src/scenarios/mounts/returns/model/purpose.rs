@@ -24,12 +24,13 @@ pub fn check(history: &History, order: &Order, later: &Later, found: &Found) -> 
     vanished.map(|byte| Invariant::Purpose.broken(describe(byte))).collect()
 }
 
-/// Whether the user has written these bytes to a second file, and has closed that before the return.
+/// Whether the user has written these synced bytes to a file, and has closed that before the return.
 fn has_copied(history: &History, user: User, byte: u8) -> bool {
-    let acknowledged = || history.own.iter().filter(|record| record.is_acknowledged());
+    let after_setup = history.own.iter().skip_while(|record| record.call != Call::SyncFs);
+    let acknowledged = || after_setup.clone().filter(|record| record.is_acknowledged());
     let mut writes = acknowledged()
         .filter(|record| matches!(&record.call, Call::Write { data, .. } if data.as_bytes().contains(&byte)));
-    writes.nth(1).is_some_and(|copy| {
+    writes.any(|copy| {
         copy.user == user
             && acknowledged().any(|record| record.slot == copy.slot && record.call == Call::Close)
     })
