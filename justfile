@@ -41,6 +41,7 @@ verify-all: verify semver stress-tests
     CAIRN_CUT_SEEDS=0..30 cargo test --workspace --test cluster cut_mounts
     CAIRN_COMPARE_SEEDS=0..300 cargo test --workspace --test cluster verbs::like_
     just sim 0..2000 "$(nproc)"
+    just returns "$(nproc)"
     just mutations
     just explore 1800
     just explore 1200 --doors
@@ -142,6 +143,17 @@ regressions *PROGRAMS_AND_FLAGS:
 # A whole cluster in one thread, once for each seed: `just sim 0..100000`.
 sim SEEDS='0..1000' JOBS='1':
     cargo run --profile measure -p cairn-sim -- --seeds {{SEEDS}} --jobs {{JOBS}} --keep-going
+
+# Mounts that return from an outage, against a model: all 9,200 short programs, and 40 long ones for each scenario and seed.
+returns JOBS='1' SEEDS='0..50':
+    #!/usr/bin/env bash
+    set -euo pipefail
+    simulate() { cargo run --profile measure -p cairn-sim -- --scenario "$1" --seeds "$2" --jobs {{JOBS}} --keep-going; }
+    simulate short_programs_keep_the_rule_of_a_return 0..200
+    simulate long_programs_keep_the_rule_of_a_return {{SEEDS}}
+    simulate killed_calls_have_no_effect_after_a_return {{SEEDS}}
+    simulate failed_calls_have_no_effect_after_a_return {{SEEDS}}
+    simulate nobody_builds_on_what_a_session_has_lost {{SEEDS}}
 
 # Whether the simulation finds mistakes: takes safeguards away, one at a time, and runs the gate's scenarios and seeds.
 mutations *NAMES:

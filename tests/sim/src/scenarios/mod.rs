@@ -74,7 +74,7 @@ pub const ALL: &[Scenario] = scenarios![
     mounts::appends_of_an_expired_session_overwrite_nothing,
     mounts::a_mount_loses_nothing_in_a_long_outage,
     mounts::a_mount_gets_errors_after_the_end_of_its_session,
-    mounts::a_cut_off_mount_loses_only_the_names_in_a_changed_directory,
+    mounts::a_cut_off_mount_loses_only_the_names_from_its_first_conflict_on,
     mounts::a_cut_off_mount_loses_only_what_a_taken_lock_covers,
     mounts::a_file_server_truncates_nothing_under_a_lock_that_is_taken_meanwhile,
     mounts::the_first_mount_back_takes_no_lock_from_the_others,

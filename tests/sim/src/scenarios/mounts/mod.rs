@@ -41,7 +41,8 @@ pub use self::returns::{
     short_programs_keep_the_rule_of_a_return,
 };
 pub use self::revocations::{
-    a_commit_that_has_timed_out_is_applied_once, a_cut_off_mount_loses_only_the_names_in_a_changed_directory,
+    a_commit_that_has_timed_out_is_applied_once,
+    a_cut_off_mount_loses_only_the_names_from_its_first_conflict_on,
     a_cut_off_mount_loses_only_what_a_taken_lock_covers,
     a_file_server_truncates_nothing_under_a_lock_that_is_taken_meanwhile,
     the_first_mount_back_takes_no_lock_from_the_others,

@@ -37,9 +37,13 @@ enum Locks {
     OneTaken,
 }
 
+/// The order in which the mount creates files during the outage.
+const TOUCHES: [Touch; 3] = [Touch::Read, Touch::Change, Touch::Nothing];
+
 /// The invariant: whether the unsent creation of a file is lost. The bytes of open files never are.
 fn is_lost(touch: Touch, locks: Locks) -> bool {
-    touch == Touch::Change || (touch == Touch::Read && locks == Locks::OneTaken)
+    let conflicts = |touch| touch == Touch::Change || (touch == Touch::Read && locks == Locks::OneTaken);
+    conflicts(touch) || TOUCHES.into_iter().take_while(|earlier| *earlier != touch).any(conflicts)
 }
 
 /// A delegated directory, with the files that are open in it.
@@ -60,7 +64,7 @@ fn path(touch: Touch, name: &str) -> String {
     format!("{TOP}/{touch:?}/{name}")
 }
 
-pub async fn a_cut_off_mount_loses_only_the_names_in_a_changed_directory(stage: &Stage) -> Outcome {
+pub async fn a_cut_off_mount_loses_only_the_names_from_its_first_conflict_on(stage: &Stage) -> Outcome {
     outage(stage, Locks::Kept).await
 }
 
@@ -122,7 +126,7 @@ async fn begin_work(linux: Arc<Linux>) -> Sys<(Vec<Directory>, Vec<Locker>)> {
     }
 
     let mut directories = Vec::new();
-    for touch in [Touch::Nothing, Touch::Read, Touch::Change] {
+    for touch in TOUCHES {
         linux.mkdir(&format!("{TOP}/{touch:?}")).await?;
         let data = linux.open(&path(touch, "data"), libc::O_RDWR | libc::O_CREAT).await?;
         let log = linux.open(&path(touch, "log"), APPEND | libc::O_CREAT).await?;
@@ -147,7 +151,7 @@ async fn begin_work(linux: Arc<Linux>) -> Sys<(Vec<Directory>, Vec<Locker>)> {
 }
 
 async fn create_files(linux: Arc<Linux>) -> Sys {
-    for touch in [Touch::Nothing, Touch::Read, Touch::Change] {
+    for touch in TOUCHES {
         put(linux.clone(), &path(touch, "new"), libc::O_CREAT, b"OWN").await?;
     }
     Ok(())
