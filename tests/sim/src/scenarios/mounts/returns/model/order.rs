@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::history::{Call, History, Phase, Record, Slot, Trouble, User};
 use super::posix::Client;
-use super::tree::{Change, Edit, Id, Time, Tree};
+use super::tree::{Change, Id, Time, Tree};
 use super::{Invariant, Violation};
 
 /// How a change is bound to the others.
@@ -21,6 +21,8 @@ pub enum Place {
 pub struct Acknowledged {
     pub change: Change,
     pub user: User,
+    /// The users of the earlier writes that it has taken in.
+    pub writers: Vec<User>,
     pub place: Place,
     pub phase: Phase,
 }
@@ -88,7 +90,7 @@ impl Order {
         }
     }
 
-    fn push(&mut self, record: &Record, mut change: Change) {
+    fn push(&mut self, record: &Record, change: Change) {
         let bytes = self.view.bytes();
         self.view.apply(&change, Time::BeforeReturn);
         self.given_up.extend(bytes.difference(&self.view.bytes()));
@@ -98,40 +100,53 @@ impl Order {
             Call::Open(_) => Place::UntilClose(record.slot),
             _ => Place::Fixed,
         };
-        if let Change::Content(file, edits) = &mut change
-            && place != Place::None
-        {
+        let mut next =
+            Acknowledged { change, user: record.user, writers: Vec::new(), place, phase: record.ended };
+
+        match next.change {
             // No write may be stored after a truncation that has followed it.
-            edits.splice(0..0, self.take_edits(*file, |place| place == Place::None));
+            Change::Content(..) if place != Place::None => self.take_in(&mut next, &[Place::None]),
+            // The old content must not be left with the time of the new one.
+            Change::Time(file, _) => self.place_content(record, file, &[Place::None]),
+            _ => {}
         }
-        self.changes.push(Acknowledged { change, user: record.user, place, phase: record.ended });
+        self.changes.push(next);
     }
 
-    /// Makes one change of a file's truncation and its writes.
     fn close(&mut self, record: &Record) {
-        let Some(file) = self.client.file(record.slot) else { return };
-        let edits =
-            self.take_edits(file, |place| [Place::None, Place::UntilClose(record.slot)].contains(&place));
-        if !edits.is_empty() {
-            let change = Change::Content(file, edits);
-            self.changes.push(Acknowledged {
-                change,
-                user: record.user,
-                place: Place::Fixed,
-                phase: record.began,
-            });
+        if let Some(file) = self.client.file(record.slot) {
+            self.place_content(record, file, &[Place::None, Place::UntilClose(record.slot)]);
         }
     }
 
-    fn take_edits(&mut self, file: Id, is_taken: impl Fn(Place) -> bool) -> Vec<Edit> {
+    /// Makes one change of all edits of a file that have these places.
+    fn place_content(&mut self, record: &Record, file: Id, places: &[Place]) {
+        let change = Change::Content(file, Vec::new());
+        let mut content = Acknowledged {
+            change,
+            user: record.user,
+            writers: Vec::new(),
+            place: Place::Fixed,
+            phase: record.began,
+        };
+        self.take_in(&mut content, places);
+        if !content.writers.is_empty() {
+            self.changes.push(content);
+        }
+    }
+
+    /// Moves the earlier edits of the same file that have these places into a change of content.
+    fn take_in(&mut self, next: &mut Acknowledged, places: &[Place]) {
+        let Change::Content(file, edits) = &mut next.change else { return };
         let mut taken = Vec::new();
-        self.changes.retain(|it| match &it.change {
-            Change::Content(id, edits) if *id == file && is_taken(it.place) => {
-                taken.extend_from_slice(edits);
+        self.changes.retain(|earlier| match &earlier.change {
+            Change::Content(id, earlier_edits) if id == file && places.contains(&earlier.place) => {
+                taken.extend_from_slice(earlier_edits);
+                next.writers.extend(earlier.writers.iter().chain([&earlier.user]));
                 false
             }
             _ => true,
         });
-        taken
+        edits.splice(0..0, taken);
     }
 }

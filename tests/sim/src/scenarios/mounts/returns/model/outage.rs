@@ -36,6 +36,8 @@ pub struct Outage {
     pub tree: Tree,
     /// The bytes that the cluster has just before the return.
     pub synced_bytes: BTreeSet<u8>,
+    /// Those that writes to open files have covered: the later write-back wins.
+    pub overwritten: BTreeSet<u8>,
     /// The users who have lost a change that has a place.
     pub blocked: BTreeMap<User, Certainty>,
     /// Whether anything may be lost, if only a write.
@@ -56,6 +58,7 @@ impl Outage {
         let mut outage = Outage {
             tree: Tree::new(),
             synced_bytes: BTreeSet::new(),
+            overwritten: BTreeSet::new(),
             blocked: BTreeMap::new(),
             has_loss: history.trouble == Trouble::SessionEnd,
             damaged: BTreeSet::new(),
@@ -132,6 +135,9 @@ impl Outage {
         self.has_loss = true;
         self.damaged.extend(lost.change.inodes());
         self.blocked.insert(lost.user, Certainty::Yes);
+        for &writer in &lost.writers {
+            self.blocked.entry(writer).or_insert(Certainty::Perhaps);
+        }
 
         let reason = if self.conflicts(lost) { Invariant::NoUndoing } else { Invariant::Order };
         lost.change.inodes().into_iter().for_each(|id| _ = self.reasons.entry(id).or_insert(reason));
@@ -152,7 +158,9 @@ impl Outage {
                 self.broken.insert(file);
             }
             if acknowledged.phase == Phase::Connected && acknowledged.place != Place::None {
-                self.blocked.entry(acknowledged.user).or_insert(Certainty::Perhaps);
+                for &user in acknowledged.writers.iter().chain([&acknowledged.user]) {
+                    self.blocked.entry(user).or_insert(Certainty::Perhaps);
+                }
             }
         }
     }
@@ -170,7 +178,9 @@ impl Outage {
         // A time that was set after the write stays, also if it has arrived first.
         let mtime = self.tree.inode(file).mtime;
         let mut sent_later = order.changes.iter().take(progress.sent).skip(position);
+        let bytes = self.tree.bytes();
         self.tree.apply(change, Time::AfterReturn);
+        self.overwritten.extend(bytes.difference(&self.tree.bytes()));
         if matches!(mtime, Time::Set(_))
             && sent_later.any(|it| matches!(it.change, Change::Time(id, Some(_)) if id == file))
         {

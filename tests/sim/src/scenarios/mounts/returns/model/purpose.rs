@@ -16,7 +16,8 @@ pub fn check(history: &History, order: &Order, later: &Later, found: &Found) -> 
     let is_needed = |byte: u8| {
         // After the return, a program may destroy what it finds, unless it believes that it has a copy.
         let relies_on_copy = |user: &User| has_copied(history, *user, byte);
-        byte != 0 && !order.given_up.contains(&byte) && later.given_up.get(&byte).is_none_or(relies_on_copy)
+        let is_given_up = order.given_up.contains(&byte) || later.outage.overwritten.contains(&byte);
+        byte != 0 && !is_given_up && later.given_up.get(&byte).is_none_or(relies_on_copy)
     };
 
     let vanished = later.outage.synced_bytes.difference(&remaining).filter(|byte| is_needed(**byte));
