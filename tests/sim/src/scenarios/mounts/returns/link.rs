@@ -6,6 +6,8 @@ use super::model::history::Phase;
 use crate::event;
 use crate::machine::Id;
 use crate::network::Net;
+use crate::scenarios::mounts::EXPIRY_MS;
+use crate::scenarios::pause;
 
 pub struct Link {
     net: Net,
@@ -24,8 +26,21 @@ impl Link {
     }
 
     pub fn cut(&self) {
-        event!("fault: {} is cut off", self.place);
         *self.phase.lock() = Phase::Silent;
+        self.separate();
+    }
+
+    /// Cuts the link once more after the return, for longer than the lease. Nobody else does anything meanwhile, so the
+    /// result has to be the same.
+    pub async fn relapse(&self, delay_ms: u64) {
+        pause(delay_ms).await;
+        self.separate();
+        pause(EXPIRY_MS).await;
+        self.heal();
+    }
+
+    fn separate(&self) {
+        event!("fault: {} is cut off", self.place);
         for &server in &self.servers {
             self.net.cut(self.place, server);
             self.net.cut(server, self.place);

@@ -95,6 +95,10 @@ async fn outage(stage: &Stage, cases: Vec<Case>, trouble: Trouble) -> Outcome {
         must(&other, async |linux| linux.syncfs().await).await?;
     }
 
+    if trouble == Trouble::None && random.chance(25) {
+        observer.transfer_leadership(&observer.group().await?).await?;
+    }
+
     pause(20).await;
     event!("the mounts return");
     let returned_ns = SimulatedClock::default().now_ns();
@@ -105,6 +109,8 @@ async fn outage(stage: &Stage, cases: Vec<Case>, trouble: Trouble) -> Outcome {
         }
         sleeper.link.heal();
     }
+
+    join_all(sleepers.iter().filter_map(|it| Some(it.link.relapse(it.case.relapse_ms?)))).await;
 
     let calls = try_join_all(programs.into_iter().map(sleeper::finish)).await?;
     let histories =

@@ -188,6 +188,8 @@ pub struct Case {
     pub top: Top,
     /// Whether the machine sleeps through the lapse, so that its mount does not notice it.
     pub is_suspended: bool,
+    /// Time after the return at which the link fails again, if it does.
+    pub relapse_ms: Option<u64>,
 }
 
 impl Case {
@@ -208,6 +210,7 @@ impl Case {
             cut: Cut { calls: 0, pause_ms: 0 },
             top: Top::Delegated,
             is_suspended: random.chance(50),
+            relapse_ms: None,
         }
     }
 
@@ -244,6 +247,8 @@ impl Case {
             },
             top: *random.pick(&[Top::Delegated, Top::Shared]),
             is_suspended: random.chance(30),
+            relapse_ms: Some(random.between(50, 1_200))
+                .filter(|_| trouble == Trouble::None && random.chance(25)),
         }
     }
 
@@ -255,10 +260,10 @@ impl Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Case { own, waiting, other, later, cut, top, .. } = self;
+        let Case { own, waiting, other, later, cut, top, relapse_ms, .. } = self;
         write!(
             out,
-            "{own:?}, then {waiting:?}, on the other mount {other:?}, later {later:?}; {cut:?}, {top:?}"
+            "{own:?}, then {waiting:?}, on the other mount {other:?}, later {later:?}; {cut:?}, {top:?}, relapse {relapse_ms:?}"
         )
     }
 }
