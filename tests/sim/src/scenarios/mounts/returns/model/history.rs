@@ -93,6 +93,11 @@ impl Record {
     pub fn is_acknowledged(&self) -> bool {
         self.result.is_ok() && self.ended != Phase::Returned
     }
+
+    /// A hard mount ends a `close` after two leases if it cannot see whether the caller lives, as in the simulation.
+    pub fn is_overdue_close(&self) -> bool {
+        self.call == Call::Close && self.result == Err(libc::EINTR)
+    }
 }
 
 impl std::fmt::Display for Record {

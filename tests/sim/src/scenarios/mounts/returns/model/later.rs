@@ -67,7 +67,7 @@ impl Later {
                     false => return None,
                 }
             }
-            (Err(_), _) if is_removed => return None,
+            (Err(_), _) if is_removed || record.is_overdue_close() => return None,
             (Err(libc::EIO), _) if is_barred => return None,
             (Err(_), _) if is_barred && blocked == Certainty::Yes => {
                 (Invariant::NoBuildingOnLoss, "a blocked user gets another error than EIO")

@@ -5,13 +5,14 @@
 //! reported. [`Invariant`] has the parts of this rule. The model puts the acknowledged calls into their [order], applies the
 //! [outage] to them and then the [later] calls, and compares the result with what is [stored].
 //!
-//! Programs cannot see how much the mount had sent before the cut. So a run is right if any such progress explains it.
+//! Programs cannot see how much the mount had sent before the cut. So a run is right if any such [progress] explains it.
 
 pub mod history;
 mod later;
 mod order;
 mod outage;
 mod posix;
+mod progress;
 mod purpose;
 pub mod stored;
 pub mod tree;
@@ -19,7 +20,8 @@ pub mod tree;
 use self::history::History;
 use self::later::Later;
 use self::order::{Order, WaitingClose};
-use self::outage::{Outage, Progress};
+use self::outage::Outage;
+use self::progress::Progress;
 use self::stored::Found;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,14 +62,12 @@ pub fn judge(history: &History, found: &Found) -> Vec<Violation> {
     let mut verdicts = Vec::new();
     for waiting_close in [WaitingClose::StillOpen, WaitingClose::Closed] {
         let order = Order::of(history, waiting_close);
-        for sent in order.synced..=order.connected() {
-            for has_open_writes in [false, true] {
-                let violations = judge_with(history, found, &order, Progress { sent, has_open_writes });
-                if violations.is_empty() {
-                    return violations;
-                }
-                verdicts.push(violations);
+        for progress in Progress::all(&order) {
+            let violations = judge_with(history, found, &order, progress);
+            if violations.is_empty() {
+                return violations;
             }
+            verdicts.push(violations);
         }
     }
 

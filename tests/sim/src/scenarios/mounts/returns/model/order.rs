@@ -85,6 +85,7 @@ impl Order {
                 self.synced = self.changes.len();
             }
             (Ok(()), Ok(None)) | (Err(_), Err(_)) => {}
+            _ if record.is_overdue_close() => {}
             (Err(_), Ok(change)) if may_fail => self.spared.extend(change.iter().flat_map(Change::inodes)),
             _ => self.violations.push(Invariant::NothingElseLost.broken(format!("wrong result: {record}"))),
         }
@@ -138,15 +139,18 @@ impl Order {
     /// Moves the earlier edits of the same file that have these places into a change of content.
     fn take_in(&mut self, next: &mut Acknowledged, places: &[Place]) {
         let Change::Content(file, edits) = &mut next.change else { return };
+        let is_taken = |earlier: &Acknowledged| {
+            earlier.change.edited_file() == Some(*file) && places.contains(&earlier.place)
+        };
+        self.synced -= self.changes[..self.synced].iter().filter(|earlier| is_taken(earlier)).count();
+
         let mut taken = Vec::new();
-        self.changes.retain(|earlier| match &earlier.change {
-            Change::Content(id, earlier_edits) if id == file && places.contains(&earlier.place) => {
-                taken.extend_from_slice(earlier_edits);
-                next.writers.extend(earlier.writers.iter().chain([&earlier.user]));
-                false
+        for earlier in self.changes.extract_if(.., |earlier| is_taken(earlier)) {
+            next.writers.extend(earlier.writers.iter().chain([&earlier.user]));
+            if let Change::Content(_, earlier_edits) = earlier.change {
+                taken.extend(earlier_edits);
             }
-            _ => true,
-        });
+        }
         edits.splice(0..0, taken);
     }
 }

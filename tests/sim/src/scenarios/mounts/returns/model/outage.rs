@@ -5,23 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::history::{Call, History, Phase, Trouble, User};
 use super::order::{Acknowledged, Order, Place};
 use super::posix::Client;
-use super::tree::{Change, Edit, Id, Time, Tree};
+use super::progress::Progress;
+use super::tree::{Change, Id, Time, Tree};
 use super::{Invariant, Violation};
-
-/// How far the mount had come when it was cut off. Its programs cannot tell.
-#[derive(Clone, Copy, Debug)]
-pub struct Progress {
-    /// Number of changes that had reached the leader.
-    pub sent: usize,
-    /// Whether that includes the writes to open files among them.
-    pub has_open_writes: bool,
-}
-
-impl Progress {
-    fn includes(self, position: usize, acknowledged: &Acknowledged) -> bool {
-        position < self.sent && (self.has_open_writes || acknowledged.place != Place::None)
-    }
-}
 
 /// Whether something is so. A mount may not know what it has lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +55,7 @@ impl Outage {
         };
         let all = order.changes.iter().enumerate();
         let (sent, unsent): (Vec<_>, Vec<_>) =
-            all.partition(|(position, it)| progress.includes(*position, it));
+            all.partition(|(position, _)| progress.includes(order, *position));
 
         sent.iter().for_each(|(_, it)| outage.tree.apply(&it.change, Time::BeforeReturn));
         outage.run_other_client(history);
@@ -77,14 +63,18 @@ impl Outage {
 
         let first_lost = match history.trouble {
             Trouble::SessionEnd => 0,
-            _ => unsent.iter().position(|(_, it)| outage.conflicts(it)).unwrap_or(unsent.len()),
+            _ => unsent
+                .iter()
+                .position(|(_, it)| outage.conflicts(it, order, progress))
+                .unwrap_or(unsent.len()),
         };
         for (_, lost) in unsent[first_lost..].iter().filter(|(_, it)| it.place != Place::None) {
-            outage.lose(lost);
+            let conflicts = outage.conflicts(lost, order, progress);
+            outage.lose(lost, if conflicts { Invariant::NoUndoing } else { Invariant::Order });
         }
 
         if history.trouble == Trouble::SessionEnd {
-            outage.end_session(order);
+            outage.end_session(order, progress);
             return outage;
         }
         let mut written = Vec::new();
@@ -92,6 +82,11 @@ impl Outage {
             match acknowledged.change {
                 Change::Content(file, _) if acknowledged.place == Place::None => {
                     written.extend(outage.store_open_write(order, position, progress).then_some(file));
+                }
+                // A rewritten file is old or new.
+                Change::Content(file, _) if is_lost_with_content(&unsent, index, first_lost) => {
+                    outage.blocked.entry(acknowledged.user).or_insert(Certainty::Perhaps);
+                    outage.reasons.entry(file).or_insert(Invariant::Order);
                 }
                 _ if index < first_lost => outage.tree.apply(&acknowledged.change, Time::Arrival(position)),
                 _ => {}
@@ -121,17 +116,19 @@ impl Outage {
     }
 
     /// Invariant 2. To be called before any unsent change is applied.
-    fn conflicts(&self, acknowledged: &Acknowledged) -> bool {
+    fn conflicts(&self, acknowledged: &Acknowledged, order: &Order, progress: Progress) -> bool {
         match &acknowledged.change {
             _ if acknowledged.place == Place::None => false,
-            Change::Content(file, edits) if edits.iter().all(|edit| matches!(edit, Edit::Append(_))) => {
+            change @ Change::Content(file, _)
+                if change.is_append() && !progress.doubts_writes(order, *file) =>
+            {
                 self.touched.contains(file) && self.tree.names_of(*file) == 0
             }
             change => change.inodes().iter().any(|id| self.touched.contains(id)),
         }
     }
 
-    fn lose(&mut self, lost: &Acknowledged) {
+    fn lose(&mut self, lost: &Acknowledged, reason: Invariant) {
         self.has_loss = true;
         self.damaged.extend(lost.change.inodes());
         self.blocked.insert(lost.user, Certainty::Yes);
@@ -139,7 +136,6 @@ impl Outage {
             self.blocked.entry(writer).or_insert(Certainty::Perhaps);
         }
 
-        let reason = if self.conflicts(lost) { Invariant::NoUndoing } else { Invariant::Order };
         lost.change.inodes().into_iter().for_each(|id| _ = self.reasons.entry(id).or_insert(reason));
 
         self.broken.extend(match lost.change {
@@ -151,10 +147,12 @@ impl Outage {
     }
 
     /// The mount loses its writes, too, and does not learn what has become of its last message.
-    fn end_session(&mut self, order: &Order) {
-        for acknowledged in &order.changes[order.synced..] {
+    fn end_session(&mut self, order: &Order, progress: Progress) {
+        for (position, acknowledged) in order.changes.iter().enumerate().skip(order.synced) {
             self.damaged.extend(acknowledged.change.inodes());
-            if let Change::Content(file, _) = acknowledged.change {
+            if let Change::Content(file, _) = acknowledged.change
+                && !progress.includes(order, position)
+            {
                 self.broken.insert(file);
             }
             if acknowledged.phase == Phase::Connected && acknowledged.place != Place::None {
@@ -198,4 +196,15 @@ impl Outage {
             }
         }
     }
+}
+
+/// Whether an unsent change is the truncation of an `open`, and the next content of its file is lost.
+fn is_lost_with_content(unsent: &[(usize, &Acknowledged)], index: usize, first_lost: usize) -> bool {
+    let (_, truncation) = unsent[index];
+    let is_content = |later: &usize| {
+        let (_, later) = unsent[*later];
+        later.place != Place::None && later.change.edited_file() == truncation.change.edited_file()
+    };
+    matches!(truncation.place, Place::UntilClose(_))
+        && (index + 1..unsent.len()).find(is_content).is_some_and(|content| content >= first_lost)
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::history::{Call, History, User};
+use super::history::{Call, History, Record, User};
 use super::later::Later;
 use super::order::Order;
 use super::stored::Found;
@@ -25,14 +25,16 @@ pub fn check(history: &History, order: &Order, later: &Later, found: &Found) -> 
     vanished.map(|byte| Invariant::Purpose.broken(describe(byte))).collect()
 }
 
-/// Whether the user has written these synced bytes to a file, and has closed that before the return.
+/// Whether the user has written bytes of the setup to a new file, and has closed that before the return.
 fn has_copied(history: &History, user: User, byte: u8) -> bool {
-    let after_setup = history.own.iter().skip_while(|record| record.call != Call::SyncFs);
-    let acknowledged = || after_setup.clone().filter(|record| record.is_acknowledged());
-    let mut writes = acknowledged()
-        .filter(|record| matches!(&record.call, Call::Write { data, .. } if data.as_bytes().contains(&byte)));
-    writes.any(|copy| {
-        copy.user == user
-            && acknowledged().any(|record| record.slot == copy.slot && record.call == Call::Close)
-    })
+    let synced =
+        history.own.iter().position(|record| record.call == Call::SyncFs).expect("a setup is synced");
+    let (setup, program) = history.own.split_at(synced);
+    let has_byte =
+        |record: &Record| matches!(&record.call, Call::Write { data, .. } if data.as_bytes().contains(&byte));
+    let is_closed =
+        |slot| program.iter().any(|it| it.slot == slot && it.call == Call::Close && it.is_acknowledged());
+
+    setup.iter().any(has_byte)
+        && program.iter().any(|it| has_byte(it) && it.user == user && is_closed(it.slot))
 }

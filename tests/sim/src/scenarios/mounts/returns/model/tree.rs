@@ -71,6 +71,14 @@ pub enum Change {
 }
 
 impl Change {
+    pub fn edited_file(&self) -> Option<Id> {
+        if let Change::Content(file, _) = *self { Some(file) } else { None }
+    }
+
+    pub fn is_append(&self) -> bool {
+        matches!(self, Change::Content(_, edits) if edits.iter().all(|edit| matches!(edit, Edit::Append(_))))
+    }
+
     /// Returns the inodes that it touches or replaces, and the directories whose entries it changes.
     pub fn inodes(&self) -> Vec<Id> {
         match *self {
