@@ -45,6 +45,8 @@ pub enum Operation {
     AppendOpen,
     /// Overwrites the file, and syncs it.
     Sync,
+    /// Appends and syncs twice. The last commit is then only on record at the datanodes.
+    SyncedAppends,
     /// Truncates the file to a size other than zero.
     Shorten,
     Symlink,
@@ -79,7 +81,7 @@ const CHANGES: [Operation; 20] = [
 /// Those that only the other mount has.
 const LOOKS: [Operation; 3] = [Read, Snapshot, Lock];
 /// Those that only long programs have.
-const RARE_CHANGES: [Operation; 5] = [AppendOpen, Sync, Shorten, Symlink, ChmodDirectory];
+const RARE_CHANGES: [Operation; 6] = [AppendOpen, Sync, SyncedAppends, Shorten, Symlink, ChmodDirectory];
 /// The ways to find out whether a user may change anything.
 const PROBES: [Operation; 8] = [Create, Rewrite, Append, Truncate, Rename, Mkdir, Chmod, SetXattr];
 
@@ -249,6 +251,17 @@ impl Case {
             is_suspended: random.chance(30),
             relapse_ms: Some(random.between(50, 1_200))
                 .filter(|_| trouble == Trouble::None && random.chance(25)),
+        }
+    }
+
+    /// The cluster recovers a synced log that is longer than the new one. That says nothing about the appends to the new one.
+    pub fn emptied_log() -> Case {
+        Case {
+            own: [SyncedAppends, Rewrite, AppendOpen].map(|operation| Step::new(operation, &LOG)).into(),
+            other: Vec::new(),
+            // Right after the last sync.
+            cut: Cut { calls: 6, pause_ms: 0 },
+            ..Case::short(0)
         }
     }
 

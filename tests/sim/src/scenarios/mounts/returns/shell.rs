@@ -147,6 +147,14 @@ impl Shell {
                 self.open_or_create(path, O_WRONLY | O_APPEND).await?;
                 self.call(Call::Append(letters(letter, LENGTH))).await
             }
+            Operation::SyncedAppends => {
+                self.on_file(path, Call::Open(O_WRONLY | O_APPEND)).await?;
+                for _ in 0..2 {
+                    self.call(Call::Append(letters(letter, LENGTH))).await?;
+                    self.call(Call::Sync).await?;
+                }
+                Ok(())
+            }
             Operation::Save => {
                 self.call(Call::Create("in/tmp", O_WRONLY)).await?;
                 self.write(letter).await?;
