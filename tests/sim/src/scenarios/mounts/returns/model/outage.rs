@@ -58,6 +58,7 @@ impl Outage {
             all.partition(|(position, _)| progress.includes(order, *position));
 
         sent.iter().for_each(|(_, it)| outage.tree.apply(&it.change, Time::BeforeReturn));
+        outage.forget_times_of_syncs(history, order);
         outage.run_other_client(history);
         outage.synced_bytes = outage.tree.bytes();
 
@@ -83,17 +84,30 @@ impl Outage {
                 Change::Content(file, _) if acknowledged.place == Place::None => {
                     written.extend(outage.store_open_write(order, position, progress).then_some(file));
                 }
-                // A rewritten file is old or new.
-                Change::Content(file, _) if is_lost_with_content(&unsent, index, first_lost) => {
+                _ if index >= first_lost => {}
+                // It is dropped with the file's writes: a rewritten file is old or new.
+                Change::Content(file, _)
+                    if outage.broken.contains(&file) && stays_uncommitted(&unsent[index..first_lost]) =>
+                {
                     outage.blocked.entry(acknowledged.user).or_insert(Certainty::Perhaps);
                     outage.reasons.entry(file).or_insert(Invariant::Order);
                 }
-                _ if index < first_lost => outage.tree.apply(&acknowledged.change, Time::Arrival(position)),
-                _ => {}
+                _ => outage.tree.apply(&acknowledged.change, Time::Arrival(position)),
             }
         }
         written.into_iter().for_each(|file| outage.forget_order_of_times(file));
         outage
+    }
+
+    /// The commit of an `fsync` may be only on record at the datanodes, and reach the leader after the return.
+    fn forget_times_of_syncs(&mut self, history: &History, order: &Order) {
+        let syncs = history.own.iter().filter(|record| record.call == Call::Sync && record.is_acknowledged());
+        for file in syncs.filter_map(|record| order.client.file(record.slot)) {
+            let inode = self.tree.inode(file);
+            if inode.mtime == Time::BeforeReturn {
+                inode.mtime = Time::Unknown;
+            }
+        }
     }
 
     fn run_other_client(&mut self, history: &History) {
@@ -198,13 +212,10 @@ impl Outage {
     }
 }
 
-/// Whether an unsent change is the truncation of an `open`, and the next content of its file is lost.
-fn is_lost_with_content(unsent: &[(usize, &Acknowledged)], index: usize, first_lost: usize) -> bool {
-    let (_, truncation) = unsent[index];
-    let is_content = |later: &usize| {
-        let (_, later) = unsent[*later];
-        later.place != Place::None && later.change.edited_file() == truncation.change.edited_file()
-    };
-    matches!(truncation.place, Place::UntilClose(_))
-        && (index + 1..unsent.len()).find(is_content).is_some_and(|content| content >= first_lost)
+/// Whether the first of these changes is the truncation of an `open`, and none of the others commits its file.
+fn stays_uncommitted(changes: &[(usize, &Acknowledged)]) -> bool {
+    let [(_, first), later @ ..] = changes else { return false };
+    let commits =
+        |it: &Acknowledged| it.place == Place::Fixed && it.change.edited_file() == first.change.edited_file();
+    matches!(first.place, Place::UntilClose(_)) && !later.iter().any(|(_, it)| commits(it))
 }

@@ -66,6 +66,7 @@ pub fn check_times(tree: &Tree, found: &Found, returned_ns: i64) -> Vec<Violatio
                 // The end of a delegation is no change, but may count as one of the inode.
                 Time::BeforeReturn => time_ns <= returned_ns || field == "ctime",
                 Time::Arrival(_) | Time::AfterReturn => time_ns >= returned_ns,
+                Time::Unknown => true,
                 Time::Set(set_ns) => time_ns == set_ns,
             };
             if !is_right {

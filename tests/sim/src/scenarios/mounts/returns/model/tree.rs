@@ -24,6 +24,7 @@ pub enum Time {
     AfterReturn,
     /// A program has chosen it.
     Set(i64),
+    Unknown,
 }
 
 #[derive(Clone, Debug)]
