@@ -142,7 +142,7 @@ impl Step {
     fn random(random: &mut Random, operations: &[Operation], pauses_ms: &[u64]) -> Step {
         Step {
             operation: *random.pick(operations),
-            target: *random.pick(&[&LOG, &LOG, &DOC]),
+            target: [&LOG, &LOG, &DOC][random.below(3) as usize],
             user: *random.pick(&[USERS[0], USERS[0], USERS[1]]),
             pause_ms: *random.pick(pauses_ms),
         }
