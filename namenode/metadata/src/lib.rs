@@ -6,7 +6,7 @@
 //! number that is not passed in, and never iterates over an unordered map.
 //!
 //! An operation comes in through `apply`, belongs to one area (`namespace`, `data`, `accounting`, `sessions`,
-//! `snapshot`, `trash` or `removed_names`) and changes records through the batch in `txn`.
+//! `snapshot` or `trash`) and changes records through the batch in `txn`.
 
 mod accounting;
 mod apply;
@@ -23,7 +23,6 @@ pub mod memory;
 mod namespace;
 mod query;
 pub mod records;
-pub mod removed_names;
 pub mod restore;
 pub mod schedule;
 mod sessions;

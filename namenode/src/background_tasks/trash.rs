@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_host::clock::Clock;
-use cairn_metadata::removed_names::{self, MetadataSpace};
 use cairn_metadata::store::{StoreError, View};
+use cairn_metadata::trash::MetadataSpace;
 use cairn_metadata::trash::expiry::{self, Search, Victims};
 use cairn_metadata::{records, trash};
 use cairn_planner::trash::shortage::Wave;
@@ -165,7 +165,7 @@ impl EmptyTrash {
 
         let space =
             if self.group.full_member().is_some() { MetadataSpace::Full } else { MetadataSpace::Enough };
-        let step = removed_names::next_expiry(view, now_ns, space)?.filter(|_| after != NO_ITEM);
+        let step = trash::next_expiry(view, now_ns, space)?.filter(|_| after != NO_ITEM);
         Ok(step.map(|step| (NO_ITEM, mutation::Op::ExpireRemoved(step))))
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_metadata::backup_hold::{DEFAULT_HOLD_MS, Hold};
-use cairn_metadata::removed_names::{DEFAULT_MAX_NAMES, DEFAULT_MIN_AGE_MS};
+use cairn_metadata::trash::{DEFAULT_MAX_NAMES, DEFAULT_MIN_AGE_MS};
 use cairn_metadata::{restore, settings};
 use cairn_planner::liveness::LivenessTimeouts;
 use cairn_planner::scheduler::Budget;

@@ -9,5 +9,4 @@ pub(crate) mod portion;
 pub(crate) mod quota;
 pub mod removed_files;
 pub(crate) mod reservation;
-pub(crate) mod trash_charge;
 pub(crate) mod usage;

@@ -7,17 +7,18 @@ use cairn_proto::fs::{FileKind, TreeUsage, outcome};
 use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES};
 use cairn_proto::store::Inode;
 
-use crate::accounting::{claims, dir_usage, limits, portion, trash_charge, usage};
+use crate::accounting::{claims, dir_usage, limits, portion, usage};
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::open::LEADER;
 use crate::records;
 use crate::store::{StoreError, Table, View};
+use crate::trash;
 use crate::txn::batch::Batch;
 
 /// Records the quota of a file that loses its last name in `directory`.
 pub(crate) fn note_quota(batch: &Batch, directory: u64, file: &mut Inode) -> Result<(), StoreError> {
     if batch.meta.feature_level >= LEVEL_0_3 && file.kind() == FileKind::File {
-        file.former_quota = trash_charge::nearest_quota(batch, directory)?;
+        file.former_quota = trash::charge::nearest_quota(batch, directory)?;
     }
     Ok(())
 }

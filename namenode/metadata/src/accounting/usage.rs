@@ -14,12 +14,13 @@ use cairn_proto::fs::{Cred, FileCommit, FileKind};
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, MAX_OVERDRAFT};
 use cairn_proto::store::DirUsage;
 
-use crate::accounting::{accounting_dir, dir_usage, limits, portion, reservation, trash_charge};
+use crate::accounting::{accounting_dir, dir_usage, limits, portion, reservation};
 use crate::error::ApplyResult;
 use crate::namespace::system_dirs;
 use crate::records::{self, InodeRef};
 use crate::sessions::delegation;
 use crate::snapshot::coverage;
+use crate::trash;
 use crate::txn::batch::Batch;
 use crate::txn::client_assigned::ClientAssigned;
 use crate::txn::usage_deltas::UsageDelta;
@@ -72,7 +73,7 @@ pub(crate) fn remove_child(batch: &mut Batch, directory: u64, child: &mut InodeR
         return Ok(accounting_dir::remove_name(batch, directory, child)?);
     }
     let mut moved = dir_usage::tree(batch, child.id)?;
-    trash_charge::discharge(batch, child.id, &mut moved)?;
+    trash::charge::discharge(batch, child.id, &mut moved)?;
     if newest > moved.last_snapshot {
         moved.last_snapshot = newest;
         dir_usage::set_tree(batch, child.id, &moved);
@@ -153,7 +154,7 @@ fn apply(batch: &mut Batch, terms: Terms) -> ApplyResult<bool> {
             is_overdrawn |= enforce(batch, (id, &mut tree), sum, &terms)?;
         }
         dir_usage::set_tree(batch, id, &tree);
-        trash_charge::follow(batch, id, &tree, sum)?;
+        trash::charge::follow(batch, id, &tree, sum)?;
     }
     Ok(is_overdrawn)
 }

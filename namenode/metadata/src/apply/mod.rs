@@ -26,7 +26,7 @@ use crate::sessions::{delegation, repeated_call, revocation};
 use crate::snapshot::{self, copy_on_write};
 use crate::store::{StoreError, Table, Txn};
 use crate::txn::batch::Batch;
-use crate::{backup_hold, events, key, removed_names, restore, schedule, trash};
+use crate::{backup_hold, events, key, restore, schedule, trash};
 
 /// Applies one entry of the log. Returns one outcome per command, in order.
 ///
@@ -147,9 +147,11 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::BeginStripe(request) if session == 0 => stripe::begin(batch, request),
         Op::FormStripe(request) if session == 0 => stripe::form(batch, request),
         Op::DissolveStripe(request) if session == 0 => stripe::dissolve(batch, request),
-        Op::PurgeTrash(request) if session == 0 => trash::purge_due(batch, &[request.item], false),
-        Op::FreeTrash(request) if session == 0 => trash::free(batch, request),
-        Op::ExpireRemoved(request) if session == 0 => removed_names::expire(batch, request),
+        Op::PurgeTrash(request) if session == 0 => {
+            trash::purge::items::purge_due(batch, &[request.item], false)
+        }
+        Op::FreeTrash(request) if session == 0 => trash::purge::items::free(batch, request),
+        Op::ExpireRemoved(request) if session == 0 => trash::purge::names::expire(batch, request),
         Op::PurgeSnapshot(request) if session == 0 => snapshot::purge::purge(batch, request.seq),
         Op::ReduceBacklogs(request) if session == 0 => backlog::reduce(batch, &request.inodes),
         Op::RunSchedule(request) if session == 0 => schedule::run(batch, request),

@@ -11,7 +11,7 @@ use crate::error::{ApplyResult, refusal, split_error};
 use crate::sessions::{delegated_tree, delegation, lock, session};
 use crate::store::StoreError;
 use crate::txn::batch::Batch;
-use crate::{namespace, removed_names, restore, schedule, settings, snapshot, trash};
+use crate::{namespace, restore, schedule, settings, snapshot, trash};
 
 /// Applies an operation completely or not at all.
 pub(crate) fn attempt(
@@ -33,7 +33,7 @@ pub(crate) fn attempt(
 /// Applies an operation that clients may do under their session.
 pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> ApplyResult<outcome::Result> {
     if !matches!(op, Op::Unlink(_) | Op::Rmdir(_)) {
-        batch.removal_site = removed_names::Site::default();
+        batch.removal_site = trash::names::Site::default();
     }
     let result = match op {
         Op::Create(request) => namespace::create::create(batch, cred, session, request),
@@ -54,11 +54,11 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::SetUserLimit(request) => crate::user_limits::set(batch, cred, request),
         Op::SetSchedule(request) => schedule::set(batch, cred, request),
         Op::AcceptRestore(request) => restore::accept(batch, cred, request),
-        Op::MoveToTrash(request) => trash::discard(batch, cred, request),
-        Op::RestoreFromTrash(request) => trash::restore(batch, cred, request),
-        Op::PurgeTrash(request) => trash::purge_own(batch, cred, request.item),
-        Op::RestoreRemoved(request) => removed_names::restore(batch, cred, request),
-        Op::PurgeRemoved(request) => removed_names::purge(batch, cred, request),
+        Op::MoveToTrash(request) => trash::items::discard(batch, cred, request),
+        Op::RestoreFromTrash(request) => trash::items::restore(batch, cred, request),
+        Op::PurgeTrash(request) => trash::purge::items::purge_own(batch, cred, request.item),
+        Op::RestoreRemoved(request) => trash::names::restore(batch, cred, request),
+        Op::PurgeRemoved(request) => trash::purge::names::purge(batch, cred, request),
         Op::CreateSnapshot(request) => snapshot::create(batch, cred, request),
         Op::RemoveSnapshot(request) => snapshot::remove(batch, cred, request),
         Op::RenameSnapshot(request) => snapshot::rename(batch, cred, request),

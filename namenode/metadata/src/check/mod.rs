@@ -15,12 +15,13 @@ use cairn_proto::store::{Chunk, Dentry, DirUsage, Inode};
 use prost::Message;
 
 pub use self::policies::policies;
-use crate::accounting::{dir_usage, limits, migrate, trash_charge};
+use crate::accounting::{dir_usage, limits, migrate};
 use crate::data::{chunk_index, extents, spans, tail};
 use crate::namespace::acl;
 use crate::sessions::lock;
 use crate::store::{StoreError, Table, View};
-use crate::{key, records, removed_names};
+use crate::trash;
+use crate::{key, records};
 
 fn table<M: Message + Default>(view: &dyn View, table: Table) -> Result<Vec<(Vec<u8>, M)>, StoreError> {
     let mut rows = Vec::new();
@@ -53,7 +54,7 @@ pub fn check(view: &dyn View) -> Result<Vec<String>, StoreError> {
     check_extents(view, &inodes, &chunks, &mut problems)?;
     inodes.retain(|_, inode| !records::is_deleted(inode));
     tail::check_all(&inodes, &chunks, &mut problems);
-    removed_names::check(view, &inodes, &mut problems)?;
+    trash::names::check(view, &inodes, &mut problems)?;
     inodes.retain(|_, inode| inode.retained.is_none());
     check_tree(view, &inodes, &mut problems)?;
     check_chunks(view, &chunks, &mut problems)?;
@@ -276,7 +277,7 @@ fn check_usage(
     }
     let mut limited = BTreeSet::new();
     let mut trees: BTreeMap<u64, DirUsage> = by_id(view, Table::DirUsage)?;
-    trash_charge::check_all(view, &trees, problems)?;
+    trash::charge::check_all(view, &trees, problems)?;
     for (id, mut tree) in migrate::sums(&direct) {
         let recorded = trees.remove(&id).unwrap_or_default();
         if limits::is_limited(&recorded) {

@@ -25,7 +25,7 @@ use crate::namespace::{link, open};
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
 use crate::txn::batch::Batch;
-use crate::{confinement, removed_names};
+use crate::{confinement, trash};
 
 /// Owner and group of a new inode, and the bits that its mode loses unless an access control list says
 /// otherwise.
@@ -319,7 +319,7 @@ pub(crate) fn make(
         atime_ns: now,
         mtime_ns: now,
         ctime_ns: now,
-        created_ms: removed_names::creation_ms(batch),
+        created_ms: trash::names::creation_ms(batch),
         version: 1,
         ..seed
     };

@@ -88,7 +88,7 @@ fn delete_directory(
         return Ok(());
     }
     if names >= MAX_REMOVED as u64 {
-        return trash::hide(batch, cred, place, top);
+        return trash::items::hide(batch, cred, place, top);
     }
     let step = Step::take(batch, Rule::Purge(Some(cred)), top.id, b"", MAX_REMOVED)?;
     if is_complete(step)? { Ok(()) } else { Err(too_large()) }
@@ -119,11 +119,11 @@ fn is_blank(view: &dyn View, file: &InodeRef) -> ApplyResult<bool> {
 
 /// Moves an entry into the trash, if that is on, does not have it already, and has room.
 fn keep(batch: &mut Batch, cred: &Cred, place: &EntryRef, entry: &InodeRef) -> ApplyResult<bool> {
-    if batch.meta.trash_keep_ns == 0 || dir_usage::is_in_trash(&trash::path_of(batch, place)?) {
+    if batch.meta.trash_keep_ns == 0 || dir_usage::is_in_trash(&trash::items::path_of(batch, place)?) {
         return Ok(false);
     }
     let point = batch.savepoint();
-    match trash::add_item(batch, cred, place, entry, Trash { expendable: true, ..Trash::default() }) {
+    match trash::items::add_item(batch, cred, place, entry, Trash { expendable: true, ..Trash::default() }) {
         // A program has no way to skip the trash, and has to be able to make room.
         Err(ApplyError::Refused(error)) if error.code == ErrorCode::QuotaExceeded => {
             batch.roll_back(point);

@@ -14,7 +14,7 @@ use crate::namespace::{create, open};
 use crate::records::{self, InodeRef};
 use crate::store::Table;
 use crate::txn::batch::Batch;
-use crate::{key, removed_names};
+use crate::{key, trash};
 
 pub(crate) fn link(batch: &mut Batch, cred: &Cred, request: &Link) -> ApplyResult<outcome::Result> {
     let mut from = resolve(batch, cred, &request.from, false)?;
@@ -47,11 +47,11 @@ pub(crate) fn unlink(batch: &mut Batch, cred: &Cred, request: &Unlink) -> ApplyR
     }
 
     if !request.skip_trash {
-        removed_names::keep(batch, &mut place, &mut victim, request.remover)?;
+        trash::names::keep(batch, &mut place, &mut victim, request.remover)?;
     }
     remove_entry(batch, &mut place.parent, &place.name, &mut victim)?;
     drop_link(batch, victim)?;
-    removed_names::evict(batch)?;
+    trash::purge::names::evict(batch)?;
     Ok(NOTHING)
 }
 
@@ -66,10 +66,10 @@ pub(crate) fn rmdir(batch: &mut Batch, cred: &Cred, request: &Rmdir) -> ApplyRes
         return Err(ErrorCode::NotEmpty.because(path::shown(&place.name)).into());
     }
 
-    removed_names::keep(batch, &mut place, &mut victim, request.remover)?;
+    trash::names::keep(batch, &mut place, &mut victim, request.remover)?;
     remove_entry(batch, &mut place.parent, &place.name, &mut victim)?;
     delete_directory(batch, victim)?;
-    removed_names::evict(batch)?;
+    trash::purge::names::evict(batch)?;
     Ok(NOTHING)
 }
 

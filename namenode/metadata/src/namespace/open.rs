@@ -19,7 +19,7 @@ use crate::sessions::{delegation, lock};
 use crate::snapshot::lookup;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{confinement, key, removed_names};
+use crate::{confinement, key, trash};
 
 /// Number in place of a session for files that the leader keeps open.
 pub(crate) const LEADER: u64 = 0;
@@ -159,7 +159,7 @@ pub(crate) fn destroy(batch: &mut Batch, file: InodeRef) -> ApplyResult<()> {
     removed_files::discharge(batch, &mut inode);
     lock::release_all_on(batch, id)?;
     if inode.removed_names > 0 {
-        return removed_names::retain(batch, id, inode);
+        return trash::purge::names::retain(batch, id, inode);
     }
 
     if inode.kind() == fs::FileKind::File {

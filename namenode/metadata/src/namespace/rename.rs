@@ -11,7 +11,7 @@ use crate::namespace::permission::{WRITE, require_add, require_at, require_remov
 use crate::namespace::resolve::{EntryRef, existing, resolve_place};
 use crate::namespace::{link, xattr};
 use crate::records::InodeRef;
-use crate::removed_names;
+use crate::trash;
 use crate::txn::batch::Batch;
 
 pub(crate) fn rename(batch: &mut Batch, cred: &Cred, request: &Rename) -> ApplyResult<outcome::Result> {
@@ -35,7 +35,7 @@ pub(crate) fn rename(batch: &mut Batch, cred: &Cred, request: &Rename) -> ApplyR
         (_, Some(target)) => {
             require_remove(cred, &to.parent.inode, &target.inode)?;
             refuse_mismatch(&moved, &target, &to)?;
-            removed_names::inherit_age(batch, &mut moved, &target.inode);
+            trash::names::inherit_age(batch, &mut moved, &target.inode);
             replace(batch, &to, target)?;
             shift(batch, from, to, moved)
         }

@@ -9,12 +9,13 @@ use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::store::{Meta, Trash};
 
 use super::walk::Entry;
+use super::{items, names};
 use crate::accounting::dir_usage::TRASH_DIR_NAME;
-use crate::accounting::trash_charge;
 use crate::namespace::resolve::EntryRef;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};
-use crate::{key, records, removed_names, time};
+use crate::trash::charge;
+use crate::{key, records, time};
 
 /// Directory in the trash's, into which clients move the trees that they delete below feature level 10.
 const LEFTOVERS: &[u8] = b".removed";
@@ -66,11 +67,11 @@ fn expired(view: &dyn View, now_ns: i64, after: u64) -> Result<Vec<u64>, StoreEr
 
 /// Returns the oldest items of a quota that needs their room, if they are above `after`. A step stops when the rest fits.
 fn displaced(view: &dyn View, now_ns: i64, after: u64) -> Result<Vec<u64>, StoreError> {
-    for quota in trash_charge::marked_quotas(view)? {
-        let Some(item) = trash_charge::oldest(view, quota, 1)?.pop() else { continue };
-        let is_begun = super::record(view, item)?.is_some_and(|record| record.deleting);
-        if item > after && trash_charge::needs_room(view, quota, is_begun, now_ns)? {
-            return trash_charge::oldest(view, quota, MAX_ITEMS);
+    for quota in charge::marked_quotas(view)? {
+        let Some(item) = charge::oldest(view, quota, 1)?.pop() else { continue };
+        let is_begun = items::record(view, item)?.is_some_and(|record| record.deleting);
+        if item > after && charge::needs_room(view, quota, is_begun, now_ns)? {
+            return charge::oldest(view, quota, MAX_ITEMS);
         }
     }
     Ok(Vec::new())
@@ -163,8 +164,7 @@ impl Victims {
     pub fn next(&mut self, view: &dyn View) -> Result<Option<mutation::Op>, StoreError> {
         let meta = records::meta(view)?.unwrap_or_default();
 
-        let numbers =
-            first_left(&mut self.names, |name| Ok(removed_names::by_number(view, name)?.is_some()))?;
+        let numbers = first_left(&mut self.names, |name| Ok(names::by_number(view, name)?.is_some()))?;
         if let Some(&last) = numbers.last() {
             // Earlier levels can only drop all names up to a number.
             let step = match meta.feature_level >= LEVEL_0_5 {
@@ -174,7 +174,7 @@ impl Victims {
             return Ok(Some(mutation::Op::ExpireRemoved(step)));
         }
 
-        let is_left = |item| Ok(super::record(view, item)?.is_some_and(|record| gives_way(&meta, &record)));
+        let is_left = |item| Ok(items::record(view, item)?.is_some_and(|record| gives_way(&meta, &record)));
         let items = first_left(&mut self.items, is_left)?;
         let step = FreeTrash { items, for_space: true, leftovers: false };
         Ok((!step.items.is_empty()).then_some(mutation::Op::FreeTrash(step)))

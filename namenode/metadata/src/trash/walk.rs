@@ -9,11 +9,11 @@ use cairn_proto::fs::{Cred, FileKind};
 use cairn_proto::store::{Inode, Meta};
 
 use super::expiry::{gives_way, item_after};
+use super::{items, names};
 use crate::data::extents;
 use crate::namespace::permission::STICKY;
 use crate::namespace::removal::{first_entry, is_protected};
 use crate::records::{self, InodeRef};
-use crate::removed_names;
 use crate::snapshot::coverage::{self, Reader};
 use crate::store::{StoreError, View};
 
@@ -117,14 +117,14 @@ impl Walk {
     }
 
     fn next_young_name(&mut self, view: &dyn View) -> Result<(), StoreError> {
-        let Some(name) = removed_names::young_after(view, self.last_name)? else {
+        let Some(name) = names::young_after(view, self.last_name)? else {
             self.phase = Phase::ByAge;
             self.last_name = 0;
             return Ok(());
         };
         self.last_name = name.number();
 
-        if removed_names::went_with_directory(view, &name)? {
+        if names::went_with_directory(view, &name)? {
             return Ok(());
         }
         self.young.insert(name.number());
@@ -132,15 +132,15 @@ impl Walk {
     }
 
     fn next_by_age(&mut self, view: &dyn View, meta: &Meta) -> Result<(), StoreError> {
-        let name = removed_names::first_after(view, self.last_name)?;
+        let name = names::first_after(view, self.last_name)?;
         let item = item_after(view, self.last_item)?;
         let older_item =
             item.filter(|(_, item)| name.as_ref().is_none_or(|name| item.time_ns <= name.record.time_ns));
 
         if let Some((number, record)) = older_item {
             self.last_item = number;
-            if gives_way(meta, &record) && super::is_in_place(view, number, &record)? {
-                let user = super::expiring_user(view, number, &record)?;
+            if gives_way(meta, &record) && items::is_in_place(view, number, &record)? {
+                let user = items::expiring_user(view, number, &record)?;
                 self.item = Some(OpenItem { number, user, way: vec![(number, Vec::new())] });
             }
         } else if let Some(name) = name {
@@ -157,7 +157,7 @@ impl Walk {
     /// Visits the next name in an item, unless a purge would leave it.
     fn go_on_in(&mut self, view: &dyn View, mut item: OpenItem) -> Result<(), StoreError> {
         let Some((directory, last)) = item.way.last_mut() else { return Ok(()) };
-        if super::record(view, item.number)?.is_none() {
+        if items::record(view, item.number)?.is_none() {
             // It was restored since the last step.
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use cairn_proto::fs::{EventKind, ExpireRemoved};
 
 use super::*;
-use crate::removed_names::{MetadataSpace, next_expiry};
+use crate::trash::{MetadataSpace, next_expiry};
 
 /// Takes the leader's next step. Returns whether there was one.
 pub(super) fn expire_once(cluster: &mut TestCluster, space: MetadataSpace) -> bool {

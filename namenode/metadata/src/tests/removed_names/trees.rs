@@ -8,7 +8,7 @@ use proptest::sample::Index;
 
 use super::expiry::{expire_once, pass};
 use super::*;
-use crate::removed_names::MetadataSpace;
+use crate::trash::MetadataSpace;
 
 const SECOND: i64 = MINUTE / 60;
 /// The process that removes the tree.
@@ -155,7 +155,7 @@ fn shortages() -> impl Strategy<Value = Vec<(Shortage, Index)>> {
 fn suffer(cluster: &mut TestCluster, shortage: &Shortage) {
     match shortage {
         Shortage::Datanodes(victim) => {
-            let next = |after| cluster.view(|view| crate::removed_names::first_after(view, after).unwrap());
+            let next = |after| cluster.view(|view| crate::trash::names::first_after(view, after).unwrap());
             let all = std::iter::successors(next(0), |entry| next(entry.number()));
             let files =
                 Vec::from_iter(all.filter(|entry| entry.record.bytes > 0).map(|entry| entry.number()));

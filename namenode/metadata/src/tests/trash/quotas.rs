@@ -4,7 +4,7 @@ use cairn_proto::fs::{Link, RemoveXattr, RenameMode, SetAttr};
 use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 
 use super::*;
-use crate::accounting::trash_charge::GRACE_NS;
+use crate::trash::charge::GRACE_NS;
 use crate::namespace::removal::MAX_REMOVED;
 
 /// Returns a cluster in which user 7 acts, and has `q` with a quota of 100 bytes.

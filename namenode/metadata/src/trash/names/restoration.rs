@@ -9,7 +9,7 @@ use cairn_proto::store::{Inode, InodeRights, RemovedName};
 use cairn_proto::{DelegationConflict, ErrorCode, ROOT_INODE, path, trash};
 
 use super::table::{self, Entry};
-use super::{gaps, purge, rights};
+use super::{gaps, rights};
 use crate::accounting::{dir_usage, limits, portion, usage};
 use crate::data::tail;
 use crate::error::{ApplyError, ApplyResult};
@@ -23,6 +23,7 @@ use crate::records::InodeRef;
 use crate::sessions::delegation;
 use crate::snapshot::mirror;
 use crate::store::Table;
+use crate::trash::purge::names as purge;
 use crate::txn::batch::Batch;
 use crate::{key, schedule};
 

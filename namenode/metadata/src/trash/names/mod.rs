@@ -4,18 +4,15 @@
 //! directory has all its attributes. Any other leads to its inode, which is *retained* instead of deleted.
 
 mod capture;
-mod gaps;
+pub(super) mod gaps;
 mod listing;
-mod purge;
 mod restoration;
-mod rights;
-mod table;
+pub(super) mod rights;
+pub(super) mod table;
 
 pub(crate) use capture::{Site, creation_ms, inherit_age, keep};
 pub(crate) use gaps::went_with_directory;
 pub(crate) use listing::list;
-pub use purge::{MetadataSpace, next_expiry};
-pub(crate) use purge::{evict, expire, purge, retain};
 pub(crate) use restoration::restore;
 pub(crate) use table::{by_number, check, first_after, young_after};
 

@@ -8,9 +8,10 @@ use cairn_proto::fs::{Cred, Gap, GapCause};
 use cairn_proto::store::{Inode, RemovedEntries, RemovedName};
 use cairn_proto::trash::{OPT_OUT_XATTR, max_pause_ns};
 
+use super::rights;
 use super::table::{self, Entry};
-use super::{purge, rights};
 use crate::store::{StoreError, View};
+use crate::trash::purge::names as purge;
 use crate::txn::batch::Batch;
 
 /// Number of processes for which a directory keeps a count.

@@ -27,7 +27,7 @@ const MAX_BYTES: usize = 512 << 10;
 
 /// An index, which leads from a number to the key of its record. Its keys begin with this byte.
 #[derive(Clone, Copy)]
-pub(super) enum Index {
+pub(in crate::trash) enum Index {
     All = 1,
     /// Of the records with `is_young`.
     Young = 2,
@@ -81,7 +81,7 @@ impl Entry {
 }
 
 /// Returns the path in the key of a record.
-pub(super) fn path_in(at: &[u8]) -> Vec<u8> {
+pub(in crate::trash) fn path_in(at: &[u8]) -> Vec<u8> {
     let encoded = &at[..at.len().saturating_sub(SUFFIX)];
     encoded.iter().map(|&byte| if byte == 0 { b'/' } else { byte }).collect()
 }
@@ -91,7 +91,7 @@ fn number_in(at: &[u8]) -> u64 {
 }
 
 /// Returns the path with these names. That of the root is empty.
-pub(super) fn path_of(names: &[&[u8]]) -> Vec<u8> {
+pub(in crate::trash) fn path_of(names: &[&[u8]]) -> Vec<u8> {
     let mut path = Vec::new();
     for name in names {
         path.push(b'/');
@@ -111,12 +111,12 @@ fn key_of(path: &[u8], number: u64) -> Vec<u8> {
 }
 
 /// Returns the path of the directory that a path is in.
-pub(super) fn parent_of(path: &[u8]) -> &[u8] {
+pub(in crate::trash) fn parent_of(path: &[u8]) -> &[u8] {
     &path[..path.iter().rposition(|&byte| byte == b'/').unwrap_or(0)]
 }
 
 /// Adds a record to the totals, or with a `sign` of -1 takes it out.
-pub(super) fn count(totals: &mut RemovedTotals, entry: &Entry, sign: i64) {
+pub(in crate::trash) fn count(totals: &mut RemovedTotals, entry: &Entry, sign: i64) {
     let bytes = entry.stored_bytes() as i64 * sign;
     totals.names = totals.names.saturating_add_signed(sign);
     totals.record_bytes = totals.record_bytes.saturating_add_signed(bytes);
@@ -128,7 +128,7 @@ pub(super) fn count(totals: &mut RemovedTotals, entry: &Entry, sign: i64) {
 }
 
 /// Adds a record with the next number.
-pub(super) fn insert(batch: &mut Batch, path: &[u8], record: RemovedName) {
+pub(in crate::trash) fn insert(batch: &mut Batch, path: &[u8], record: RemovedName) {
     let mut number = batch.meta.removed.unwrap_or_default().last + 1;
     if batch.meta.feature_level >= LEVEL_0_5 {
         // Items have the numbers of inodes. With one sequence for both, a number selects one thing in the trash.
@@ -149,7 +149,7 @@ pub(super) fn insert(batch: &mut Batch, path: &[u8], record: RemovedName) {
 }
 
 /// Changes a record. It cannot become young.
-pub(super) fn replace(batch: &mut Batch, entry: &Entry, record: &RemovedName) {
+pub(in crate::trash) fn replace(batch: &mut Batch, entry: &Entry, record: &RemovedName) {
     let totals = batch.meta.removed.get_or_insert_default();
     count(totals, entry, -1);
     count(totals, &Entry { key: entry.key.clone(), record: record.clone() }, 1);
@@ -161,7 +161,7 @@ pub(super) fn replace(batch: &mut Batch, entry: &Entry, record: &RemovedName) {
 }
 
 /// Removes a record. The caller updates its inode.
-pub(super) fn remove(batch: &mut Batch, entry: &Entry) {
+pub(in crate::trash) fn remove(batch: &mut Batch, entry: &Entry) {
     count(batch.meta.removed.get_or_insert_default(), entry, -1);
 
     batch.remove(Table::Removed, &entry.key);
@@ -184,7 +184,11 @@ pub(crate) fn by_number(view: &dyn View, number: u64) -> Result<Option<Entry>, S
 }
 
 /// Returns the first record of a path with a number above `after`.
-pub(super) fn next_at(view: &dyn View, path: &[u8], after: u64) -> Result<Option<Entry>, StoreError> {
+pub(in crate::trash) fn next_at(
+    view: &dyn View,
+    path: &[u8],
+    after: u64,
+) -> Result<Option<Entry>, StoreError> {
     // A scan finds only the newest version in a range, and a script may remove one path thousands of times.
     let newest_up_to = |most: u64| -> Result<Option<Entry>, StoreError> {
         Ok(read(view, &key_of(path, most), &key_of(path, after), 1)?.0.pop())
@@ -205,13 +209,13 @@ pub(super) fn next_at(view: &dyn View, path: &[u8], after: u64) -> Result<Option
 }
 
 /// Returns the inode of a record that is not a directory's.
-pub(super) fn inode_of(view: &dyn View, record: &RemovedName) -> Result<Inode, StoreError> {
+pub(in crate::trash) fn inode_of(view: &dyn View, record: &RemovedName) -> Result<Inode, StoreError> {
     records::restorable_inode(view, record.inode)?
         .ok_or_else(|| StoreError::Damaged(format!("table removed names missing inode {}", record.inode)))
 }
 
 /// Returns the directory at a path that held the name with this number: the first one removed after it, or else the last.
-pub(super) fn directory_at(
+pub(in crate::trash) fn directory_at(
     view: &dyn View,
     path: &[u8],
     number: u64,
@@ -250,7 +254,7 @@ fn read(
 }
 
 /// Returns the selected ones of the next records, and where to go on.
-pub(super) fn select(
+pub(in crate::trash) fn select(
     view: &dyn View,
     cred: &Cred,
     selection: &RemovedNames,
@@ -280,7 +284,7 @@ pub(super) fn select(
 }
 
 /// Returns the oldest records for as long as they are wanted, up to those of one step.
-pub(super) fn oldest(
+pub(in crate::trash) fn oldest(
     view: &dyn View,
     index: Index,
     mut is_wanted: impl FnMut(&Entry) -> bool,

@@ -8,8 +8,7 @@ use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::store::{EarlyPurgeCause, Inode, Meta, RemovedName, RemovedTotals, Retained};
 use cairn_proto::trash::{MAX_NAMES_SETTING, YOUNG_KEEP_NS};
 
-use super::table::{self, Entry, Index};
-use super::{DEFAULT_MAX_NAMES, gaps};
+use super::early;
 use crate::data::tiers::Demand;
 use crate::error::ApplyResult;
 use crate::namespace::open;
@@ -17,7 +16,8 @@ use crate::records::{self, InodeRef};
 use crate::settings;
 use crate::snapshot::coverage;
 use crate::store::{StoreError, View};
-use crate::trash::early_purge;
+use crate::trash::names::table::{self, Entry, Index};
+use crate::trash::names::{DEFAULT_MAX_NAMES, gaps};
 use crate::txn::batch::Batch;
 
 /// The limit on the names also allows so many bytes of records for each: paths and attributes may be long.
@@ -51,7 +51,7 @@ pub(crate) fn retain(batch: &mut Batch, id: u64, mut inode: Inode) -> ApplyResul
 }
 
 /// Undoes [`retain`], if the inode is retained. The caller gives it a name, or deletes it.
-pub(super) fn revive(batch: &mut Batch, inode: &mut Inode) {
+pub(in crate::trash) fn revive(batch: &mut Batch, inode: &mut Inode) {
     let Some(retained) = inode.retained.take() else { return };
     let totals = batch.meta.removed.get_or_insert_default();
     totals.bytes = totals.bytes.saturating_sub(retained.bytes);
@@ -131,7 +131,7 @@ fn exceeds_young_limit(meta: &Meta, totals: &RemovedTotals) -> bool {
 }
 
 /// Whether the time of a name that was removed at `time_ns` is over.
-pub(super) fn has_expired(meta: &Meta, time_ns: i64, now_ns: i64) -> bool {
+pub(in crate::trash) fn has_expired(meta: &Meta, time_ns: i64, now_ns: i64) -> bool {
     meta.trash_keep_ns > 0 && now_ns.saturating_sub(time_ns) >= meta.trash_keep_ns
 }
 
@@ -150,14 +150,14 @@ pub(crate) fn evict(batch: &mut Batch) -> ApplyResult<()> {
         let oldest = table::young_after(batch, before.young_expired)?;
         settle_young(batch, oldest.as_slice())?;
         if batch.meta.removed.is_some_and(|after| after.names < before.names) {
-            early_purge::record(batch, EarlyPurgeCause::YoungNameLimit)?;
+            early::record(batch, EarlyPurgeCause::YoungNameLimit)?;
         }
     }
 
     if let Some(totals) = batch.meta.removed.filter(|totals| exceeds_limit(&batch.meta, totals)) {
         let oldest = table::first_after(batch, totals.expired)?;
         drop_oldest(batch, oldest.as_slice())?;
-        early_purge::record(batch, EarlyPurgeCause::NameLimit)?;
+        early::record(batch, EarlyPurgeCause::NameLimit)?;
     }
     Ok(())
 }
@@ -185,7 +185,7 @@ fn give_way(batch: &mut Batch, numbers: &[u64]) -> ApplyResult<RemovedStep> {
     }
 
     if !entries.is_empty() {
-        early_purge::record(batch, EarlyPurgeCause::Datanodes)?;
+        early::record(batch, EarlyPurgeCause::Datanodes)?;
     }
     drop_names(batch, &entries)
 }
@@ -199,7 +199,7 @@ fn expire_oldest(batch: &mut Batch, request: &ExpireRemoved) -> ApplyResult<Remo
     if !due.iter().all(is_over) {
         let is_for_limit = batch.meta.removed.is_some_and(|totals| exceeds_limit(&batch.meta, &totals));
         let cause = if is_for_limit { EarlyPurgeCause::NameLimit } else { EarlyPurgeCause::Namenode };
-        early_purge::record(batch, cause)?;
+        early::record(batch, cause)?;
     }
     drop_oldest(batch, &due)
 }
