@@ -219,14 +219,13 @@ async fn remove_key(call: &Call, directory: &ObjectPath, key: &DirectoryKey) -> 
 async fn remove_without_settings(call: &Call, path: &str, key: &DirectoryKey) -> cairn_proto::Result<bool> {
     let settings = DirectorySettings::of(&call.gateway, path).await?;
     let (_, mark) = with_xattr(&call.gateway.root, node(path), false, 0, IMPLICIT).await?;
-    let creator = match mark {
-        Some(mark) => creator(&mark).unwrap_or_else(|| settings.owner()),
-        // Gateways before 0.6.0 have left no fingerprint.
-        None if key.was_put && key.put_permissions.is_none() => settings.owner(),
-        // This user's next object would bring it back.
-        None => call.caller.cred.clone(),
+    let are_plain = match mark {
+        Some(mark) => settings.are_usual_for(&creator(&mark).unwrap_or_else(|| settings.owner())),
+        // Gateways before 0.6.0 have left no fingerprint, and neither does a PUT on a directory that exists.
+        None if key.was_put && key.put_permissions.is_none() => settings.would_return_for(&settings.owner()),
+        None => settings.would_return_for(&call.caller.cred),
     };
-    if !settings.are_as_put(key.put_permissions.as_deref()) && !settings.are_usual_for(&creator) {
+    if !are_plain && !settings.are_as_put(key.put_permissions.as_deref()) {
         return Ok(false);
     }
 

@@ -157,6 +157,12 @@ impl DirectorySettings {
         !self.has_others && self.permissions == shared.unwrap_or_else(|| self.parent.inherited(creator, MODE))
     }
 
+    /// Whether the next object of `creator` would bring the directory back with them, and so admit nobody else.
+    pub fn would_return_for(&self, creator: &Cred) -> bool {
+        self.are_usual_for(creator)
+            && self.parent.shared(creator).is_none_or(|shared| shared == self.permissions)
+    }
+
     /// Whether they are still those of a `PUT` that has left this fingerprint.
     pub fn are_as_put(&self, fingerprint: Option<&str>) -> bool {
         !self.has_others && fingerprint.is_some_and(|given| given == self.permissions.fingerprint())

@@ -32,6 +32,13 @@ fn prefixes_are_shared_as_their_bucket_is(cluster: &Cluster, [anna, bob, carl]: 
     share(anna, 204);
     cluster.ok(&["chmod", "2770", "/team"]);
     share(anna, 204);
+    // A directory from `mkdir` is closed to the team, and would come back open.
+    cluster.ok(&["mkdir", "-m", "2755", "/team/own"]);
+    cluster.ok(&["chown", "7000:7100", "/team/own"]);
+    anna.send("DELETE", "/team/own/", &[], b"").ok();
+    anna.put("/team/own/k", b"x");
+    assert_eq!(carl.send("PUT", "/team/own/his", &[], b"").status, 403);
+    cluster.ok(&["rm", "-r", "/team/own"]);
     // The owner reads what a guest writes, and a guest who is removed keeps no right to her prefixes.
     cluster.ok(&["dfs", "-setfacl", "-m", "user:7001:rwx,group::---,other::r-x", "/team"]);
     bob.put("/team/his/k", b"x");
