@@ -272,12 +272,16 @@ impl Locks {
         self.held().values().find(|held| held.exclusive().is_some()).map(|held| held.session)
     }
 
-    /// Whether a program holds an exclusive lock on such a range of any file.
-    pub(crate) fn has_exclusive(&self, program: Program, fits: impl Fn(&LockRange) -> bool) -> bool {
+    /// Returns the files of which a program holds an exclusive lock on such a range.
+    pub(crate) fn exclusively_locked(&self, program: Program, fits: impl Fn(&LockRange) -> bool) -> Vec<u64> {
+        let has_range = |held: &OwnerLocks| {
+            held.ranges.iter().any(|range| range.mode() == LockMode::Exclusive && fits(range))
+        };
         let all = self.held();
-        let mut own =
-            all.values().filter(|held| held.programs.contains(&program)).flat_map(|held| &held.ranges);
-        own.any(|range| range.mode() == LockMode::Exclusive && fits(range))
+        all.iter()
+            .filter(|(_, held)| held.programs.contains(&program) && has_range(held))
+            .map(|(owner, _)| owner.inode)
+            .collect()
     }
 
     /// Returns the handles through which programs hold exclusive locks in a session, each with those programs.

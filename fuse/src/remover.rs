@@ -7,8 +7,9 @@ use std::sync::LazyLock;
 use cairn_proto::checksum::crc32c;
 use cairn_proto::fs::LockRange;
 
-use crate::credentials::Caller;
-use crate::mount_state::MountState;
+use crate::credentials::{Caller, ROOT};
+use crate::kernel_cache::dentries::Name;
+use crate::mount_state::{MountState, child};
 use crate::programs::Program;
 
 /// The remover of a process that is not known, or is a file server.
@@ -35,9 +36,26 @@ fn pid_space() -> u32 {
     crc32c(&[&boot[..], &namespace.to_le_bytes()].concat())
 }
 
-/// Whether SQLite itself removes its journal. If that came back from the trash, it would undo what was committed.
-pub(crate) fn ends_transaction(caller: Caller, name: &[u8], mount: &MountState) -> bool {
+/// Whether the writer of a SQLite database removes that database's journal. If it came back with its tree, it would undo what was
+/// committed. A wrong guess costs no data: the trash keeps the file as a new one.
+pub(crate) async fn ends_transaction(
+    caller: Caller,
+    (directory, name): Name<'_>,
+    mount: &MountState,
+) -> bool {
+    let Some(database) = JOURNAL_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(*suffix)) else {
+        return false;
+    };
     let is_writers = |range: &LockRange| WRITER_LOCK_STARTS.contains(&range.start);
-    JOURNAL_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
-        && mount.locks.has_exclusive(Program::of(caller), is_writers)
+    let written = mount.locks.exclusively_locked(Program::of(caller), is_writers);
+    if written.is_empty() {
+        return false;
+    }
+
+    // The kernel has mostly just looked the database up.
+    if mount.cache.dentries.inode_at((directory, database)).is_some_and(|inode| written.contains(&inode)) {
+        return true;
+    }
+    let Ok(at) = child((directory, database)) else { return false };
+    Box::pin(mount.cluster.stat(&ROOT, at, false)).await.is_ok_and(|found| written.contains(&found.inode))
 }

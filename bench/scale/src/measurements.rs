@@ -38,7 +38,7 @@ pub async fn failover(arguments: &Arguments) -> Result<()> {
     lab.write_files(1, CHUNK_SIZE, 0).await?;
     sleep(Duration::from_secs(2)).await;
     lab.tally.deleted.store(0, Relaxed);
-    lab.mutate(Op::Unlink(Unlink { at: at("f0"), skip_trash: false, remover: 0 })).await?;
+    lab.mutate(Op::Unlink(Unlink { at: at("f0"), skip_trash: false, remover: 0, is_journal: false })).await?;
     let begun = Instant::now();
     lab.until("the space is free", |_| lab.tally.deleted.load(Relaxed) >= 3).await?;
     println!(

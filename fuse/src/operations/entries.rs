@@ -129,9 +129,10 @@ impl MountState {
         self.restore_streams(caller, name).await?;
         let lost = self.lost_inode_at(child(name)?).await;
         let (cred, at) = (self.cred(caller), child(name)?);
-        let removed = match remover::ends_transaction(caller, name.1, self) {
-            true => self.cluster.unlink_for_good(&cred, at).await,
-            false => self.cluster.unlink_for(&cred, at, remover::of(caller, self)).await,
+        let remover = remover::of(caller, self);
+        let removed = match remover::ends_transaction(caller, name, self).await {
+            true => self.cluster.unlink_journal(&cred, at, remover).await,
+            false => self.cluster.unlink_for(&cred, at, remover).await,
         };
         self.note_indirect_change();
         if removed.is_ok() {

@@ -24,6 +24,8 @@ const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
 /// Not stored: changes with each overwrite, fails with `EBUSY` while one is unfinished, and is `mixed` in a snapshot of one. The copy
 /// commands read it, because the kernel cannot show them a writer on another mount.
 const CONTENT_VERSION: &[u8] = b"system.cairn.content_version";
+/// Name of the attribute that tells commands which cluster a path on a mount is in.
+const CLUSTER_ID: &[u8] = b"system.cairn.cluster_id";
 const SETGID: u32 = 0o2000;
 /// Maximum number of directories whose access control list is kept.
 const MAX_ACLS: usize = 4096;
@@ -45,6 +47,9 @@ impl MountState {
         if name == HAS_LOSSES {
             let has_losses = self.cluster.has_losses() || !self.cluster.blocked_users().is_empty();
             return Ok(if has_losses { "1" } else { "0" }.into());
+        }
+        if name == CLUSTER_ID {
+            return Ok(self.cluster.cluster_id().into());
         }
         if name == CONTENT_VERSION {
             let attr = self.cluster.stat(&ROOT, node(inode), false).await?;

@@ -305,7 +305,7 @@ pub async fn remove_empty_tree(call: &Call, top: &str) -> cairn_proto::Result<()
         removals.push(if is_dir {
             Op::Rmdir(Rmdir { at, remover: 0 })
         } else {
-            Op::Unlink(Unlink { at, skip_trash: true, remover: 0 })
+            Op::Unlink(Unlink { at, skip_trash: true, remover: 0, is_journal: false })
         });
     }
     removals.reverse();

@@ -112,10 +112,10 @@ pub fn remove_xattr(at: NodeRef, name: &'static [u8]) -> Op {
 
 /// Returns the change that removes the name of an object. The trash may keep it.
 pub fn unlink(path: &str) -> Op {
-    Op::Unlink(fs::Unlink { at: Some(node(path)), skip_trash: false, remover: 0 })
+    Op::Unlink(fs::Unlink { at: Some(node(path)), skip_trash: false, remover: 0, is_journal: false })
 }
 
 /// As [`unlink`], without the trash.
 pub fn unlink_for_good(path: &str) -> Op {
-    Op::Unlink(fs::Unlink { at: Some(node(path)), skip_trash: true, remover: 0 })
+    Op::Unlink(fs::Unlink { at: Some(node(path)), skip_trash: true, remover: 0, is_journal: false })
 }

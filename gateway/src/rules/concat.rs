@@ -137,7 +137,12 @@ async fn join(files: &FileSystem, target: &Attr, sources: &[Source]) -> Result<A
         expected.push(unchanged(source.at.clone(), &source.attr));
         // The name goes first, so that the bytes never count twice for a quota. The namenodes keep a file without a name
         // until the leader finds that nobody has it open.
-        ops.push(Op::Unlink(Unlink { at: Some(source.at.clone()), skip_trash: true, remover: 0 }));
+        ops.push(Op::Unlink(Unlink {
+            at: Some(source.at.clone()),
+            skip_trash: true,
+            remover: 0,
+            is_journal: false,
+        }));
         ops.extend(source.ranges.iter().map(|range| {
             Op::CloneRange(CloneRange {
                 source: source.attr.inode,

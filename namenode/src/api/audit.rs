@@ -245,7 +245,8 @@ mod tests {
         let at = |path: &str| Some(NodeRef { inode: 1, path: path.as_bytes().to_vec().into() });
         let op = |op| DelegatedOp { mutation: Some(Mutation { op: Some(op) }), ..DelegatedOp::default() };
         let mkdir = mutation::Op::Mkdir(Mkdir { at: at("a"), ..Mkdir::default() });
-        let unlink = mutation::Op::Unlink(Unlink { at: at("b"), skip_trash: false, remover: 0 });
+        let unlink =
+            mutation::Op::Unlink(Unlink { at: at("b"), skip_trash: false, remover: 0, is_journal: false });
         let ops = ApplyDelegatedOps { ops: vec![op(mkdir), op(unlink)], last: 0 };
         let command = |op| Command {
             cred: Some(Cred { uid: 7, ..Cred::root() }),

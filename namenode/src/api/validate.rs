@@ -94,8 +94,9 @@ fn check(op: &mutation::Op) -> Result<()> {
             path(&request.at)?;
             at_most(request.cursor.len(), MAX_REMOVAL_CURSOR, ErrorCode::NameTooLong, "a path in the tree")
         }
+        // A step has at most 1,024 numbers of 8 bytes.
         Op::RestoreRemoved(_) | Op::PurgeRemoved(_) => {
-            at_most(op.encoded_len(), 5 * MAX_PATH, ErrorCode::NameTooLong, "the paths of the request")
+            at_most(op.encoded_len(), 7 * MAX_PATH, ErrorCode::NameTooLong, "the paths of the request")
         }
         Op::RestoreFromTrash(request) if request.to.is_some() => path(&request.to),
         Op::SetSchedule(request) if request.at.is_some() => path(&request.at),

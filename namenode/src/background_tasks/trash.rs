@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use cairn_host::clock::Clock;
 use cairn_metadata::store::{StoreError, View};
-use cairn_metadata::trash::MetadataSpace;
-use cairn_metadata::trash::expiry::{self, Search, Victims};
+use cairn_metadata::trash::expiry::{self, Expiry, MetadataSpace, NO_ITEM, Victims};
 use cairn_metadata::{records, trash};
 use cairn_planner::trash::shortage::Wave;
 use cairn_planner::trash::survey::Surveying;
@@ -19,8 +18,6 @@ use super::PeriodicTask;
 use crate::raft::RaftHandle;
 use crate::replication::{ReplicationManager, TrashSpace, Urgency};
 
-/// The number of a step that concerns no item. It is below those of all items.
-const NO_ITEM: u64 = 1;
 /// Rest after a survey, for each record that it has read. So a large trash takes only a small share of a core.
 const REST_PER_RECORD: Duration = Duration::from_micros(200);
 /// Further rest while nothing is known to have changed: replicas may have moved.
@@ -105,12 +102,10 @@ pub struct EmptyTrash {
     clock: Arc<dyn Clock>,
     datanodes: ReplicationManager,
     group: RaftHandle,
-    search: Search,
+    expiry: Expiry,
     surveyor: Surveyor,
     wave: Option<Wave>,
     victims: Victims,
-    /// Items and removed names expire in turns, so that neither waits for all of the others.
-    is_turn_of_items: bool,
 }
 
 impl EmptyTrash {
@@ -120,11 +115,10 @@ impl EmptyTrash {
             clock,
             datanodes,
             group,
-            search: Search::default(),
+            expiry: Expiry::default(),
             surveyor: Surveyor::default(),
             wave: None,
             victims: Victims::default(),
-            is_turn_of_items: false,
         }
     }
 
@@ -152,22 +146,6 @@ impl EmptyTrash {
         let is_due = !outdated.is_empty() && meta.feature_level >= LEVEL_0_5;
         is_due.then_some((NO_ITEM, mutation::Op::ReviewPolicy(ReviewPolicy { chunk: 0, outdated })))
     }
-
-    fn expire(&mut self, view: &dyn View, after: u64) -> Result<Step, StoreError> {
-        let now_ns = self.clock.now_ns();
-        self.is_turn_of_items = !self.is_turn_of_items;
-        if self.is_turn_of_items {
-            let step = self.search.next(view, now_ns, after)?;
-            return Ok(
-                step.map(|step| (step.items.first().copied().unwrap_or(0), mutation::Op::FreeTrash(step)))
-            );
-        }
-
-        let space =
-            if self.group.full_member().is_some() { MetadataSpace::Full } else { MetadataSpace::Enough };
-        let step = trash::next_expiry(view, now_ns, space)?.filter(|_| after != NO_ITEM);
-        Ok(step.map(|step| (NO_ITEM, mutation::Op::ExpireRemoved(step))))
-    }
 }
 
 impl PeriodicTask for EmptyTrash {
@@ -191,13 +169,13 @@ impl PeriodicTask for EmptyTrash {
         if after == NO_ITEM {
             self.victims = Victims::default();
         }
-        let mut step = self.give_way(view)?.or_else(|| self.review(&meta));
-        for _ in 0..2 {
-            if step.is_none() {
-                step = self.expire(view, after)?;
-            }
+        if let Some(step) = self.give_way(view)?.or_else(|| self.review(&meta)) {
+            return Ok(Some(step));
         }
-        Ok(step)
+
+        let space =
+            if self.group.full_member().is_some() { MetadataSpace::Full } else { MetadataSpace::Enough };
+        self.expiry.next(view, self.clock.now_ns(), after, space)
     }
 
     fn is_completed(&self, outcome: &outcome::Result) -> Option<bool> {

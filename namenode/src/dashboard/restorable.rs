@@ -1,10 +1,11 @@
 //! What files can be restored from: snapshots and the trash, as `cairn snapshot ls` and `cairn trash ls` show them to the viewer.
 
+use cairn_metadata::trash::selection::Entry;
+use cairn_metadata::trash::sums;
 use cairn_proto::fs::{
     Cred, ListSnapshots, ListTrash, Removal, RemovedNames, SnapshotInfo, TrashItem, answer, query,
 };
 use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
-use cairn_proto::trash;
 use serde_json::{Value, json};
 
 use super::api::{ApiResponse, ask, unreadable};
@@ -57,9 +58,9 @@ pub fn trash(member: &Member, cred: &Cred, after: u64) -> Result<Value, ApiRespo
     let (removals, is_partial) = if has_removals { removals(member, cred)? } else { Default::default() };
     let describe = |removal: &Removal| {
         json!({
-            "number": removal.id(), "name": String::from_utf8_lossy(&removal.path), "kind": kind(removal.kind()),
+            "number": Entry::of_part(removal).id(), "name": String::from_utf8_lossy(&removal.path), "kind": kind(removal.kind()),
             "user": owners.user(removal.uid), "time_ms": removal.first_ns / 1_000_000, "bytes": removal.bytes,
-            "incomplete": removal.is_incomplete(),
+            "incomplete": removal.missing > 0,
         })
     };
 
@@ -85,7 +86,7 @@ fn removals(member: &Member, cred: &Cred) -> Result<(Vec<Removal>, bool), ApiRes
     }
 
     // A tree that goes on beyond the last page would look incomplete.
-    let mut removals = trash::listed(parts);
+    let mut removals = sums::listed(parts);
     if let Some(cursor) = &names.cursor {
         let is_cut = |removal: &&mut Removal| cursor.path.starts_with(&removal.path);
         removals.iter_mut().filter(is_cut).for_each(|removal| removal.missing = 0);

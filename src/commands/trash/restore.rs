@@ -1,27 +1,29 @@
-//! `cairn trash restore`: puts items back, and fails if anything is missing.
+//! `cairn trash restore`: puts a selection back, and fails if anything is missing.
 
-use std::collections::BTreeSet;
-use std::slice;
+use std::ffi::OsString;
 
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::exit::Usage;
 use cairn_cli::output;
 use cairn_cli::paths::ClusterPath;
-use cairn_engine::fs::{EventKind, Gap, GapCause, Removal, RemovedStep, RestoreFromTrash, RestoreRemoved};
+use cairn_engine::fs::{RemovedCursor, RemovedNames, RemovedStep, RestoreFromTrash, RestoreRemoved};
 use cairn_engine::{Error, ErrorCode};
-use cairn_proto::trash::{self, OPT_OUT_XATTR};
+use cairn_metadata::trash::selection::{Entry, Reach, Selection, Step};
 use clap::Args;
 
-use super::item::{Item, Stored, find, selection};
-use super::{MAX_REPORTED, lost_data};
+use super::find::{Finder, Found, Paths, Scope};
+use super::left_behind::Advice;
+use super::list::shown_path;
+use super::{MAX_REPORTED, contents, lost_data};
 
 /// Arguments of `cairn trash restore`.
 #[derive(Args)]
 pub struct Restore {
-    /// Numbers from `cairn trash ls`, or original paths; a path selects the last removal of it, or in it
+    /// Numbers from `cairn trash ls`, or original paths, of the cluster or on a mount; a path selects the last removal of it or in
+    /// it, and those that led up to that
     #[arg(value_name = "ITEM", required = true)]
-    items: Vec<String>,
+    items: Vec<OsString>,
     /// Restore to this path, or into this directory [default: the original path]
     #[arg(long, value_name = "PATH")]
     to: Option<ClusterPath>,
@@ -31,248 +33,261 @@ pub struct Restore {
     /// Restore removed names into a directory that exists; without this, they are only listed
     #[arg(long)]
     merge: bool,
-    /// Of a directory or a pattern, also restore the new files that other processes have removed, such as journals
+    /// Of a directory or a pattern, also restore the new files that other processes had removed, which may be temporary ones
     #[arg(long)]
     include_new: bool,
+    /// Of a directory, restore the removal that ended with this number instead of the last one
+    #[arg(long, value_name = "NUMBER")]
+    item: Option<u64>,
+    /// Print what would return, and change nothing
+    #[arg(short = 'n', long)]
+    dry_run: bool,
 }
 
 /// Restores items.
 pub async fn restore(client: Client, args: Restore) -> Result<()> {
-    let found = find(&client, &args.items).await?;
+    let mut finder = Finder::open(&client, Paths::AlsoOnMounts).await?;
+    let reach = if args.include_new { Reach::EarlierAndNew } else { Reach::Earlier };
+    let mut found = Found::default();
+    for argument in &args.items {
+        finder.find(argument, Scope { number: args.item, reach }, &mut found).await?;
+    }
+
     let into = match &args.to {
         Some(to) => client.is_directory(to).await?,
         None => false,
     };
-    if args.to.is_some() && !into && found.len() > 1 {
+    if args.to.is_some() && !into && found.selections.len() > 1 {
         return Err(Usage("--to must be a directory when several items are restored".into()).into());
     }
 
-    let (doubtful, found): (Vec<_>, Vec<_>) =
-        found.into_iter().partition(|item| item.is_doubtful && !args.include_new);
-    for item in found {
+    let feature_level = client.cluster().fs_stats().await?.feature_level;
+    for selection in &found.selections {
+        let from = ClusterPath::new(&selection.path);
         let to = match &args.to {
-            Some(to) if into => Some(to.below(item.path.name().unwrap_or(b""))),
+            Some(to) if into => Some(to.below(from.name().unwrap_or(b""))),
             to => to.clone(),
         };
-        let restore = Restoring { client: &client, args: &args, item: &item, to };
-        if let Err(error) = restore.run().await {
-            client.report.failed(refusal(restore.aim(), error, args.parents));
-        }
+        Restoring { client: &client, args: &args, selection, from, to }.run(feature_level).await?;
     }
-    report_doubtful(&client, &args, &Vec::from_iter(doubtful.into_iter().map(|item| item.path)));
+
+    let advice = Advice { report: &client.report, to: args.to.as_ref() };
+    found.patterns.iter().for_each(|(pattern, matches)| advice.on_pattern(pattern, matches));
     Ok(())
 }
 
-/// The restore of one item.
+/// The restore of one selection.
 struct Restoring<'a> {
     client: &'a Client,
     args: &'a Restore,
-    item: &'a Item,
+    selection: &'a Selection,
+    from: ClusterPath,
     /// The path that it gets, if the user has chosen one.
     to: Option<ClusterPath>,
 }
 
 impl Restoring<'_> {
     fn aim(&self) -> &ClusterPath {
-        self.to.as_ref().unwrap_or(&self.item.path)
+        self.to.as_ref().unwrap_or(&self.from)
     }
 
-    async fn run(&self) -> Result<(), Error> {
-        let removals = match &self.item.stored {
-            Stored::Moved { number, .. } => {
-                let to = self.to.as_ref().map(ClusterPath::node);
-                let request = RestoreFromTrash { item: *number, to, parents: self.args.parents };
-                return restore_moved(self.client, request).await;
-            }
-            Stored::Removed(removal) => slice::from_ref(removal),
-            Stored::Emptied(removals) => removals,
-        };
+    /// Returns the path that something of the selection gets.
+    fn aim_of(&self, former: &[u8]) -> ClusterPath {
+        self.aim().below(self.from.way_to(&ClusterPath::new(former)).unwrap_or_default())
+    }
 
-        if !self.args.merge {
-            let Some(found) = self.client.report.ok(self.client.stat_if_exists(self.aim(), false).await)
-            else {
-                return Ok(());
+    /// Whether the top comes back by one rename, which merges with nothing.
+    fn is_item(&self) -> bool {
+        self.selection.entries.first().is_some_and(|top| top.is_item() && top.path == self.selection.path)
+    }
+
+    async fn run(&self, feature_level: u32) -> Result<()> {
+        let advice = Advice { report: &self.client.report, to: self.to.as_ref() };
+        if self.selection.entries.is_empty() {
+            advice.on_total_loss(self.selection);
+            return Ok(());
+        }
+
+        if self.args.dry_run {
+            self.show().await?;
+        } else if !self.may_enter().await {
+            return Ok(());
+        } else if let Err(error) = self.put_back(feature_level).await {
+            self.client.report.failed(refusal(self.aim(), error, self.args));
+            return Ok(());
+        }
+        advice.on_selection(self.selection);
+        Ok(())
+    }
+
+    /// Prints the former paths of what would return.
+    async fn show(&self) -> Result<()> {
+        let mut names = 0;
+        for entry in &self.selection.entries {
+            let inside = match entry.is_item() && entry.is_directory {
+                true => contents::entries_of(self.client, entry, &ClusterPath::new(&entry.path)).await,
+                false => Vec::new(),
             };
-            if found.is_some_and(|found| found.is_dir()) {
-                refuse_merge(self.client, removals, self.aim());
-                return Ok(());
-            }
+            [entry].into_iter().chain(&inside).try_for_each(|entry| output::print_line(shown_path(entry)))?;
+            names += entry.names;
         }
 
-        match self.item.stored {
-            Stored::Emptied(_) => self.restore_emptied(removals).await?,
-            _ => self.restore_removals(removals).await?,
-        }
-        self.note_other_removals(removals).await
+        let bytes = self.selection.entries.iter().map(|entry| entry.bytes).sum();
+        let exists = matches!(self.client.stat_if_exists(self.aim(), false).await, Ok(Some(_)));
+        let condition = match self.selection.is_directory() && !self.is_item() {
+            _ if !exists => "",
+            true if self.args.merge => "",
+            true => "; the directory exists, so that needs --merge or --to",
+            false => "; the path exists, so that needs --to",
+        };
+        self.client.report.note(format!(
+            "{}: would restore {}{condition}",
+            self.aim(),
+            self.summary(names, bytes)
+        ));
+        Ok(())
     }
 
-    /// Restores what several commands may have removed from a directory.
-    async fn restore_emptied(&self, removals: &[Removal]) -> Result<(), Error> {
-        // A process that has removed nothing but new files may have cleaned up after itself.
-        let main_remover = trash::main_remover(removals);
-        let is_wanted = |removal: &&Removal| self.args.include_new || !removal.may_be_temporary(main_remover);
-        let processes = BTreeSet::from_iter(removals.iter().filter(is_wanted).map(Removal::remover));
-        let (wanted, doubtful): (Vec<_>, Vec<_>) =
-            removals.iter().cloned().partition(|removal| processes.contains(&removal.remover()));
+    fn summary(&self, names: u64, bytes: u64) -> String {
+        format!("{}, {}, as of {}", output::entries(names), output::size(bytes), self.moment())
+    }
 
-        self.restore_removals(&trash::by_process(self.item.path.as_bytes(), wanted)).await?;
-        report_doubtful(
-            self.client,
-            self.args,
-            &Vec::from_iter(doubtful.iter().map(|removal| ClusterPath::new(&removal.path))),
-        );
+    fn moment(&self) -> String {
+        output::local_time(self.selection.moment_ns, true)
+    }
 
-        // No directory has counted these entries, so only the events tell that some may be gone.
-        let begin_ns = removals.iter().map(|removal| removal.first_ns).min().unwrap_or(0);
-        let events = self.client.cluster().events(0).await?;
-        if events.iter().any(|event| event.kind() == EventKind::TrashPurgedEarly && event.time_ns >= begin_ns)
-        {
-            self.client.report.failed(format!(
-                "{}: may be incomplete: its files were removed one by one, and the trash has purged files since; see `cairn events`",
-                self.aim()
+    /// Refuses a directory that may be in use, and lists what would come back into it. Programs remove files on purpose, too, and
+    /// an old journal beside a database damages it. Only the user knows which removal was the mistake.
+    async fn may_enter(&self) -> bool {
+        let report = &self.client.report;
+        if self.args.merge || self.is_item() {
+            return true;
+        }
+        let Some(found) = report.ok(self.client.stat_if_exists(self.aim(), false).await) else {
+            return false;
+        };
+        if !found.is_some_and(|found| found.is_dir()) {
+            return true;
+        }
+
+        let tops = self.selection.tops();
+        for top in tops.iter().take(MAX_REPORTED) {
+            report.note(format!(
+                "removed at {}: {}",
+                output::local_time(top.time_ns, false),
+                ClusterPath::new(&top.path)
             ));
         }
-        Ok(())
-    }
-
-    /// Restores removals at or below the path of the item, and reports their sum.
-    async fn restore_removals(&self, removals: &[Removal]) -> Result<(), Error> {
-        let mut sum = RemovedStep::default();
-        for removal in removals {
-            let path = ClusterPath::new(&removal.path);
-            let rest = self.item.path.way_to(&path).unwrap_or_default();
-            let moved = self.to.as_ref().map(|to| if rest.is_empty() { to.clone() } else { to.below(rest) });
-
-            // After `rm d/*`, no removal makes the chosen directory.
-            let parents = self.args.parents || (moved.is_some() && !rest.is_empty());
-            let to = moved.as_ref().map(|to| to.as_bytes().to_vec()).unwrap_or_default().into();
-            let request = RestoreRemoved { names: Some(selection(removal)), to, parents };
-            let done = self.client.cluster().restore_removed(self.client.cred(), request).await?;
-            if done.bytes > 0 {
-                lost_data::report(self.client, moved.as_ref().unwrap_or(&path)).await;
-            }
-
-            sum.names += done.names;
-            sum.bytes += done.bytes;
-            sum.kept.extend(done.kept);
-            sum.gaps.extend(done.gaps);
+        if tops.len() > MAX_REPORTED {
+            report.note(format!("and {} more; --dry-run lists all", tops.len() - MAX_REPORTED));
         }
-        self.report(sum);
+        report.failed(format!(
+            "{}: not restored: the directory exists, and an old journal would damage a database in it; restore to another \
+             place with --to, name what you want, or give --merge for all",
+            self.aim()
+        ));
+        false
+    }
+
+    async fn put_back(&self, feature_level: u32) -> Result<(), Error> {
+        let mut sum = RemovedStep::default();
+        let mut failed = 0;
+        for step in self.selection.steps(feature_level) {
+            let (number, path) = match step {
+                Step::Item { number, path } => (number, path),
+                Step::Names(names) => {
+                    self.put_back_names(names, &mut sum).await?;
+                    continue;
+                }
+            };
+
+            // Nothing else may go into the directory that is in the way of the top.
+            match self.put_back_item(number, &path, &mut sum).await {
+                Err(error) if path == self.selection.path => return Err(error),
+                Err(error) => {
+                    failed += 1;
+                    self.client.report.failed(refusal(&self.aim_of(&path), error, self.args));
+                }
+                Ok(()) => {}
+            }
+        }
+
+        let has_data = sum.bytes > 0;
+        self.report(sum, failed);
+        if has_data {
+            let has_files = |top: &&Entry| top.is_directory || top.bytes > 0;
+            let tops = self.selection.tops().into_iter().filter(has_files).map(|top| self.aim_of(&top.path));
+            lost_data::report(self.client, tops.collect()).await;
+        }
         Ok(())
     }
 
-    fn report(&self, done: RemovedStep) {
+    /// After `rm d/*`, nothing of the selection makes the chosen directory.
+    fn makes_parents_of(&self, former: &[u8]) -> bool {
+        self.args.parents || (self.to.is_some() && former != self.selection.path)
+    }
+
+    async fn put_back_names(&self, names: RemovedNames, sum: &mut RemovedStep) -> Result<(), Error> {
+        let to =
+            self.to.as_ref().map(|_| self.aim_of(&names.path).as_bytes().to_vec()).unwrap_or_default().into();
+        let parents = self.makes_parents_of(&names.path);
+
+        // The directories of all steps get their former mtimes.
+        let cursor = (sum.first_inode != 0)
+            .then(|| RemovedCursor { first_inode: sum.first_inode, ..Default::default() });
+        let request = RestoreRemoved { names: Some(RemovedNames { cursor, ..names }), to, parents };
+        let done = self.client.cluster().restore_removed(self.client.cred(), request).await?;
+
+        sum.first_inode = done.first_inode;
+        sum.names += done.names;
+        sum.bytes += done.bytes;
+        sum.kept.extend(done.kept);
+        Ok(())
+    }
+
+    async fn put_back_item(&self, item: u64, former: &[u8], sum: &mut RemovedStep) -> Result<(), Error> {
+        let to = self.to.as_ref().map(|_| self.aim_of(former).node());
+        let request = RestoreFromTrash { item, to, parents: self.makes_parents_of(former) };
+        let restored = self.client.cluster().restore(self.client.cred(), request).await?;
+        if restored.is_kept {
+            self.client.report.failed(format!(
+                "{}: incomplete: all but other users' protected files had expired; look for the rest in a snapshot",
+                ClusterPath::new(&restored.path)
+            ));
+        }
+
+        sum.names += restored.names;
+        sum.bytes += restored.bytes;
+        Ok(())
+    }
+
+    /// Reports the sum of all steps. `failed` items have been reported.
+    fn report(&self, done: RemovedStep, failed: usize) {
         let (report, aim) = (&self.client.report, self.aim());
-        let staying = done.kept.len() as u64;
+        let staying = done.kept.len() + failed;
         for entry in done.kept.into_iter().take(MAX_REPORTED) {
             let error = Error::from(entry.error.unwrap_or_default());
-            report.failed(refusal(&ClusterPath::new(&entry.path), error, self.args.parents));
+            report.failed(refusal(&ClusterPath::new(&entry.path), error, self.args));
         }
-        done.gaps.iter().for_each(|gap| report.failed(describe_gap(gap)));
 
-        let restored =
-            format!("{aim}: restored {}, {}", output::entries(done.names), output::size(done.bytes));
+        let restored = format!("{aim}: restored {}", self.summary(done.names, done.bytes));
         match (done.names, staying) {
             (0, 0) => report.failed(format!("{aim}: not restored: it has left the trash meanwhile")),
+            (_, 0) if self.is_item() && self.selection.entries.len() == 1 => {
+                report.note(format!("{aim} is back, as of {}", self.moment()));
+            }
             (_, 0) => report.note(restored),
             _ => report.note(format!("{restored}; the rest stays in the trash")),
         }
     }
-
-    /// Reports what was removed below a restored directory before: several commands may have removed one tree.
-    async fn note_other_removals(&self, selected: &[Removal]) -> Result<(), Error> {
-        if !self.item.is_directory {
-            return Ok(());
-        }
-
-        let path = self.item.path.as_bytes();
-        let parts = self.client.cluster().list_removed(self.client.cred(), path).await?;
-        let others = trash::earlier_parts(path, selected, &parts);
-        if let Some(newest) = others.iter().max_by_key(|part| part.last) {
-            self.client.report.note(format!(
-                "{}: the trash keeps {} from there that other programs had removed before, perhaps on purpose, last {}; restore \
-                 those that you need by their paths (`cairn trash ls`)",
-                self.item.path,
-                output::entries(others.iter().map(|part| part.names).sum()),
-                ClusterPath::new(&newest.path),
-            ));
-        }
-        Ok(())
-    }
-}
-
-/// Fails for new files that stay in the trash. Only the user knows whether their removal was a mistake.
-fn report_doubtful(client: &Client, args: &Restore, paths: &[ClusterPath]) {
-    for path in paths.iter().take(MAX_REPORTED) {
-        client.report.note(format!("left out: {path}"));
-    }
-    if !paths.is_empty() {
-        // The path of `--to` may be a directory by now, so that the same command would restore into it.
-        let repetition =
-            if args.to.is_none() { ", or repeat the command with --merge --include-new" } else { "" };
-        client.report.failed(format!(
-            "{} not restored: other processes have removed these new files, and an old journal would damage a database; if you \
-             need them, name them{repetition}",
-            output::entries(paths.len() as u64)
-        ));
-    }
-}
-
-/// Lists what would come back into a directory that may be in use. Programs remove files on purpose, too, and an old
-/// journal beside a database damages it. Only the user knows which removal was the mistake.
-fn refuse_merge(client: &Client, removals: &[Removal], aim: &ClusterPath) {
-    for removal in removals.iter().take(MAX_REPORTED) {
-        let time = output::local_time(removal.last_ns, false);
-        client.report.note(format!("removed at {time}: {}", ClusterPath::new(&removal.path)));
-    }
-    if removals.len() > MAX_REPORTED {
-        client.report.note(format!("and {} more; see `cairn trash ls`", removals.len() - MAX_REPORTED));
-    }
-
-    client.report.failed(format!(
-        "{aim}: not restored: the directory exists, and an old journal would damage a database in it; restore to another \
-         place with --to, name what you want, or give --merge for all"
-    ));
-}
-
-async fn restore_moved(client: &Client, request: RestoreFromTrash) -> Result<(), Error> {
-    let restored = client.cluster().restore(client.cred(), request).await?;
-    let path = ClusterPath::new(&restored.path);
-    if restored.is_kept {
-        client.report.failed(format!(
-            "{path}: incomplete: all but other users' protected files had expired; look for the rest in a snapshot"
-        ));
-    } else {
-        client.report.note(format!("{path} is back"));
-    }
-
-    lost_data::report(client, &path).await;
-    Ok(())
-}
-
-/// Describes a directory that has come back without some entries.
-fn describe_gap(gap: &Gap) -> String {
-    let cause = match gap.cause() {
-        GapCause::Exempt => format!("it has the attribute {OPT_OUT_XATTR}"),
-        GapCause::Permission => "you lack the permission; have root restore the rest with --merge".into(),
-        GapCause::Expired => "expired".into(),
-        GapCause::Purged | GapCause::Unspecified => {
-            "purged early, by the cluster (see `cairn events`) or by `cairn trash empty`".into()
-        }
-    };
-    format!(
-        "{}: incomplete, {} missing: {cause}",
-        ClusterPath::new(&gap.path),
-        output::entries(gap.entries.unsigned_abs())
-    )
 }
 
 /// Describes why a path was not restored, with the option that helps.
-fn refusal(path: &ClusterPath, error: Error, parents: bool) -> String {
+fn refusal(path: &ClusterPath, error: Error, args: &Restore) -> String {
     let way_out = match error.code {
         _ if error.detail.ends_with(" --to") => "",
         ErrorCode::Exists => " (name another place with --to)",
-        ErrorCode::NotFound if !parents => {
+        ErrorCode::NotFound if !args.parents => {
             " (its directory is gone: recreate it with -p, or restore it elsewhere with --to)"
         }
         _ => "",

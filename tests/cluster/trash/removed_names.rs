@@ -82,7 +82,10 @@ fn the_commands_cover_both_kinds_of_items() {
     let read = |path: &str| fs::read_to_string(point.join(path)).unwrap();
     shell(&point, "mkdir d; ln -s d link; echo first > d/f");
     cluster.ok(&["rm", "/d/f"]);
-    assert!(cluster.fails(&["trash", "empty", "/d"]).contains("below it, such as /d/f"));
+    assert!(
+        cluster.fails(&["trash", "restore", "/d"]).contains(": /d/f\n"),
+        "a directory stands for its items, too"
+    );
     shell(&point, "echo second > d/f; sync d/f; rm d/f");
     assert_eq!(listed(&cluster), ["/d/f", "/d/f"]);
     cluster.ok(&["trash", "restore", "/link/f"]);
@@ -229,6 +232,74 @@ fn a_directory_that_was_emptied_first_gets_no_journal_back() {
 }
 
 #[test]
+fn one_can_look_at_a_tree_that_several_commands_have_removed_and_restore_it() {
+    let Some((cluster, point)) = mounted(&[]) else { return };
+    shell(
+        &point,
+        "mkdir -p d/sub d/moved; echo x | tee d/earlier d/a d/sub/b d/moved/c; sync d/* d/*/*; rm d/earlier",
+    );
+    // Only files that are a second older than a removal have surely been there.
+    shell(&point, "echo y >> d/a; sync d/a; sleep 1.5; rm d/a");
+    cluster.ok(&["rm", "-r", "/d/moved"]);
+    shell(&point, "rm -r d");
+
+    let on_mount = |path: &str| text(&point.join(path)).to_owned();
+    let below = |path: &str| {
+        let table = cluster.ok(&["trash", "ls", path]);
+        Vec::from_iter(
+            table.lines().skip(1).map(|line| line.split_whitespace().next_back().unwrap().to_owned()),
+        )
+    };
+    assert_eq!(below("/d/sub"), ["/d/sub/b", "/d/sub/"]);
+    assert_eq!(below(&on_mount("d/moved/c")), ["/d/moved/c"]);
+    assert_eq!(
+        cluster.ok(&["trash", "restore", "--dry-run", "/d"]),
+        "/d/\n/d/a\n/d/moved/\n/d/moved/c\n/d/sub/\n/d/sub/b\n"
+    );
+    assert!(cluster.fails(&["trash", "empty", &on_mount("d")]).contains("not in the trash"));
+
+    let restored = cluster.run(&["trash", "restore", &on_mount("d")]);
+    let report = String::from_utf8_lossy(&restored.stderr);
+    assert!(restored.status.success() && report.contains("/d: restored 6 files and directories"), "{report}");
+    shell(&point, "cat d/a d/sub/b d/moved/c; test ! -e d/earlier");
+
+    let (_, command) = report.trim_end().split_once("to add them: cairn ").expect(&report);
+    cluster.ok(&Vec::from_iter(command.split(' ')));
+    assert_eq!(cluster.ok(&["cat", "/d/earlier"]), "x\n");
+}
+
+/// Removes a tree with the log of another database while it writes to its own.
+const SQLITE_BYSTANDER: &str = r#"
+import shutil, sqlite3
+db = sqlite3.connect("catalog.db", isolation_level=None)
+db.executescript("create table t(x); begin; insert into t values (1)")
+shutil.rmtree("d")
+db.execute("commit")
+"#;
+
+#[test]
+fn a_lock_on_one_database_makes_no_other_file_a_journal() {
+    if !is_installed("python3") {
+        return;
+    }
+    let Some((cluster, point)) = mounted(&[]) else { return };
+    shell(
+        &point,
+        &format!(
+            "mkdir d; echo x | tee d/db d/db-wal d/travel-journal; sync d/*; python3 -c '{SQLITE_BYSTANDER}'"
+        ),
+    );
+    assert_eq!(listed(&cluster), ["/d/"]);
+
+    cluster.ok(&["trash", "restore", "/d"]);
+    assert_eq!(cluster.ok(&["ls", "/d"]), "db\ndb-wal\ntravel-journal\n");
+    cluster.ok(&["trash", "restore", "/catalog.db-journal", "--to", "/journal"]);
+
+    cluster.ok(&["trash", "empty"]);
+    assert!(cluster.fails(&["trash", "restore", "/catalog.db-journal"]).contains("not in the trash"));
+}
+
+#[test]
 fn an_incomplete_tree_is_marked_and_its_restore_fails() {
     let Some((cluster, point)) = mounted(&[]) else { return };
     shell(&point, "mkdir -p tree/part; echo x | tee tree/stays tree/part/goes; rm -r tree");
@@ -292,6 +363,7 @@ fn a_write_takes_the_space_of_a_removed_file() {
     shell(&point, &format!("cp '{}' new", text(&file)));
     assert_eq!(digest(&point.join("new")), digest(&file));
     assert!(listed(&cluster).is_empty());
+    assert!(cluster.fails(&["trash", "restore", "/old"]).contains("/old: not restored: purged early"));
 }
 
 #[test]

@@ -107,7 +107,7 @@ pub fn commands() -> Vec<CommandBatch> {
                 commit(3),
                 Op::Link(Link { from: at("d/f"), at: at("hard") }),
                 Op::Rename(Rename { from: at("gone"), to: at("d/g"), ..Rename::default() }),
-                Op::Unlink(Unlink { at: at("d/g"), skip_trash: false, remover: 0 }),
+                Op::Unlink(Unlink { at: at("d/g"), skip_trash: false, remover: 0, is_journal: false }),
                 Op::Seal(SealChunk { chunk: 1, length: 6000 }),
             ],
         ),
@@ -142,7 +142,7 @@ pub fn commands_of(version: &str) -> Vec<CommandBatch> {
             create(&b"one"[..]),
             Op::SetAttr(cut),
             create(&b"two"[..]),
-            Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0 }),
+            Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0, is_journal: false }),
             Op::RemoveSnapshot(remove),
         ];
         batches.push(batch(60, 1, ops));

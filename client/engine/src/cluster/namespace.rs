@@ -112,16 +112,32 @@ impl Cluster {
 
     /// As [`Cluster::unlink`], for a known process. The trash restores together what has the same `remover`.
     pub async fn unlink_for(&self, cred: &fs::Cred, at: fs::NodeRef, remover: u64) -> Result<()> {
-        self.mutate(cred, Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: false, remover }))
-            .await
-            .map(drop)
+        self.mutate(
+            cred,
+            Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: false, remover, is_journal: false }),
+        )
+        .await
+        .map(drop)
     }
 
     /// As [`Cluster::unlink`], without the trash.
     pub async fn unlink_for_good(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<()> {
-        self.mutate(cred, Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: true, remover: 0 }))
-            .await
-            .map(drop)
+        self.mutate(
+            cred,
+            Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: true, remover: 0, is_journal: false }),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// As [`Cluster::unlink_for`], for the journal that the writer of a SQLite database removes. No tree is restored with it.
+    pub async fn unlink_journal(&self, cred: &fs::Cred, at: fs::NodeRef, remover: u64) -> Result<()> {
+        self.mutate(
+            cred,
+            Mutate::Unlink(fs::Unlink { at: Some(at), skip_trash: true, remover, is_journal: true }),
+        )
+        .await
+        .map(drop)
     }
 
     /// Removes an empty directory.

@@ -1,34 +1,46 @@
 //! The names that the trash keeps after `unlink` and `rmdir`. The leader lists, restores and purges them in bounded steps.
 
 use cairn_proto::limits::LEVEL_0_4;
-use cairn_proto::{Result, fs, trash};
+use cairn_proto::{Result, fs};
 use fs::mutation::Op;
 
 use crate::Cluster;
 use crate::types::messages::extract;
 
+/// Maximum number of names that one request lists.
+const NUMBERS_PER_STEP: usize = 1024;
+
 impl Cluster {
-    /// Returns the parts of the removals at or below a path, which `cairn_proto::trash` joins.
-    pub async fn list_removed(&self, cred: &fs::Cred, path: &[u8]) -> Result<Vec<fs::Removal>> {
-        let mut parts = Vec::new();
+    /// Returns all pages of a listing of removed names.
+    pub async fn list_removed(
+        &self,
+        cred: &fs::Cred,
+        mut names: fs::RemovedNames,
+    ) -> Result<fs::RemovalList> {
+        let mut all = fs::RemovalList::default();
         if !self.knows_removed_names().await? {
-            return Ok(parts);
+            return Ok(all);
         }
-        let mut names = fs::RemovedNames { path: path.to_vec().into(), ..Default::default() };
+
         loop {
             let answer = self.query(cred, fs::query::Op::ListRemoved(names.clone())).await?;
             let page = extract!(answer, fs::answer::Result::Removals, "list removed names")?;
-            parts.extend(page.removals);
+            all.removals.extend(page.removals);
+            all.horizon = page.horizon;
             names.cursor = page.next;
             if names.cursor.is_none() {
-                return Ok(parts);
+                return Ok(all);
             }
         }
     }
 
-    /// Puts removed names back. Returns the sum of all steps, whose gaps are the directories that lack entries.
-    pub async fn restore_removed(&self, cred: &fs::Cred, ask: fs::RestoreRemoved) -> Result<fs::RemovedStep> {
-        let names = ask.names.clone().unwrap_or_default();
+    /// Puts removed names back. Returns the sum of all steps.
+    pub async fn restore_removed(
+        &self,
+        cred: &fs::Cred,
+        mut ask: fs::RestoreRemoved,
+    ) -> Result<fs::RemovedStep> {
+        let names = ask.names.take().unwrap_or_default();
         let step = |names| Op::RestoreRemoved(fs::RestoreRemoved { names: Some(names), ..ask.clone() });
         self.step_through_removed(cred, names, step).await
     }
@@ -48,17 +60,25 @@ impl Cluster {
         if !self.knows_removed_names().await? {
             return Ok(sum);
         }
+
+        let all_numbers = std::mem::take(&mut names.numbers);
+        let mut numbers = &all_numbers[..];
         loop {
-            let outcome = self.mutate(cred, step(names.clone())).await?;
+            let some = numbers[..numbers.len().min(NUMBERS_PER_STEP)].to_vec();
+            let outcome =
+                self.mutate(cred, step(fs::RemovedNames { numbers: some, ..names.clone() })).await?;
             let done = extract!(outcome, fs::outcome::Result::RemovedStep, "a step through removed names")?;
             sum.names += done.names;
             sum.bytes += done.bytes;
             sum.kept.extend(done.kept);
-            sum.gaps.extend(done.gaps);
-            names.cursor = done.next;
+            sum.first_inode = done.first_inode;
+
+            numbers = numbers.get(done.passed as usize..).unwrap_or_default();
+            names.cursor = match numbers.is_empty() {
+                true => done.next,
+                false => Some(fs::RemovedCursor { first_inode: done.first_inode, ..Default::default() }),
+            };
             if names.cursor.is_none() {
-                sum.gaps = trash::summed(sum.gaps);
-                sum.gaps.retain(|gap| gap.entries > 0);
                 return Ok(sum);
             }
         }

@@ -42,7 +42,11 @@ pub(crate) fn remove_tree(
         RemovalMode::Check if is_directory => done = step(Rule::Check(cred), MAX_CHECKED)?,
         RemovalMode::Check => {}
         RemovalMode::Step => {
-            link::unlink(batch, cred, &Unlink { at: request.at.clone(), skip_trash: true, remover: 0 })?;
+            link::unlink(
+                batch,
+                cred,
+                &Unlink { at: request.at.clone(), skip_trash: true, remover: 0, is_journal: false },
+            )?;
         }
         RemovalMode::AtOnce | RemovalMode::Checked | RemovalMode::Entry => {
             require_remove(cred, &place.parent.inode, &top.inode)?;

@@ -13,6 +13,7 @@ use crate::namespace::resolve::{existing, resolve, resolve_place};
 use crate::namespace::{create, open};
 use crate::records::{self, InodeRef};
 use crate::store::Table;
+use crate::trash::names::Remover;
 use crate::txn::batch::Batch;
 use crate::{key, trash};
 
@@ -46,8 +47,8 @@ pub(crate) fn unlink(batch: &mut Batch, cred: &Cred, request: &Unlink) -> ApplyR
         return Err(ErrorCode::IsDirectory.because(path::shown(&place.name)).into());
     }
 
-    if !request.skip_trash {
-        trash::names::keep(batch, &mut place, &mut victim, request.remover)?;
+    if let Some(remover) = Remover::of(&batch.meta, request) {
+        trash::names::keep(batch, &mut place, &mut victim, remover)?;
     }
     remove_entry(batch, &mut place.parent, &place.name, &mut victim)?;
     drop_link(batch, victim)?;
@@ -66,7 +67,7 @@ pub(crate) fn rmdir(batch: &mut Batch, cred: &Cred, request: &Rmdir) -> ApplyRes
         return Err(ErrorCode::NotEmpty.because(path::shown(&place.name)).into());
     }
 
-    trash::names::keep(batch, &mut place, &mut victim, request.remover)?;
+    trash::names::keep(batch, &mut place, &mut victim, Remover::Process(request.remover))?;
     remove_entry(batch, &mut place.parent, &place.name, &mut victim)?;
     delete_directory(batch, victim)?;
     trash::purge::names::evict(batch)?;

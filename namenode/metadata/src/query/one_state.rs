@@ -273,7 +273,7 @@ pub fn stats(view: &dyn View) -> Result<FsStats, StoreError> {
         snapshots: meta.snapshots,
         kept_bytes: meta.kept_bytes,
         trash_bytes: trash::bytes(view)?,
-        removed_names: removed.names,
+        removed_names: removed.names - removed.tombstones,
         removed_bytes: removed.bytes,
         safe_mode: settings::value(&meta, settings::SAFE_MODE) == Some(1),
         require_encryption: settings::requires_encryption(&meta),

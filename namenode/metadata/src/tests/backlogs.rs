@@ -67,7 +67,9 @@ impl Log {
     }
 
     fn delete(&mut self) {
-        self.cluster.run(Op::Unlink(Unlink { at: at("d/log"), skip_trash: false, remover: 0 })).unwrap();
+        self.cluster
+            .run(Op::Unlink(Unlink { at: at("d/log"), skip_trash: false, remover: 0, is_journal: false }))
+            .unwrap();
         self.cluster.leader(Op::Close(CloseInodes { inodes: vec![self.inode] })).unwrap();
     }
 

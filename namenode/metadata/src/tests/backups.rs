@@ -43,7 +43,9 @@ fn write(cluster: &mut TestCluster, path: &str) -> u64 {
 
 fn remove(cluster: &mut TestCluster, path: &str) {
     let inode = cluster.stat(path).unwrap().inode;
-    cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     cluster.leader(Op::Close(cairn_proto::fs::CloseInodes { inodes: vec![inode] })).unwrap();
 }
 

@@ -196,7 +196,9 @@ fn only_a_dead_chunk_is_purged() {
     cluster.leader(purge.clone()).expect_err("open");
     cluster.run(Op::Seal(SealChunk { chunk, length: 9 })).unwrap();
     cluster.leader(purge.clone()).expect_err("live");
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     cluster.leader(purge).unwrap();
     assert!(cluster.chunk(chunk).is_none());
     cluster.assert_sound();

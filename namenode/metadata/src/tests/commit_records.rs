@@ -75,7 +75,12 @@ fn only_commits_of_files_that_the_session_had_to_itself_count() {
     let (mut dir, _, chunk) = cluster();
     dir.cluster.mkdir("public").unwrap();
     let other = dir.cluster.create("public/f").unwrap().inode;
-    let unlink = Op::Unlink(cairn_proto::fs::Unlink { at: at("public/f"), skip_trash: false, remover: 0 });
+    let unlink = Op::Unlink(cairn_proto::fs::Unlink {
+        at: at("public/f"),
+        skip_trash: false,
+        remover: 0,
+        is_journal: false,
+    });
     let commits = vec![
         record(1, commit(other, chunk, 0)),
         record(2, unlink),

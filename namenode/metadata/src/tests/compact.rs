@@ -93,7 +93,9 @@ fn swap_extents_keeps_concurrent_changes_of_a_file() {
     cluster
         .run(Op::ClearRange(ClearRange { inode: file, offset: 500, length: 50, ..Default::default() }))
         .unwrap();
-    cluster.run(Op::Unlink(Unlink { at: super::at("g"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: super::at("g"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     let done = cluster.swap(new, vec![piece(old, 0, 1000, 0), piece(other, 0, 1000, 1000)]).unwrap();
     assert_eq!((done.pieces, done.bytes), (2, 750));
     let expected = vec![
@@ -166,7 +168,9 @@ fn an_unlinked_file_that_is_open_moves_too() {
     let mut cluster = TestCluster::new();
     let (file, old) = cluster.sealed_file("f");
     cluster.run(Op::Open(OpenInode { inode: file })).unwrap();
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     let new = cluster.gathered(1000);
     assert_eq!(cluster.swap(new, vec![piece(old, 0, 1000, 0)]).unwrap().bytes, 1000);
     cluster.assert_sound();
@@ -316,7 +320,9 @@ fn swap_extents_moves_extents_that_a_snapshot_shares_with_its_file() {
     assert_eq!(cluster.chunk(cut).unwrap().kept_bytes, 1000);
     cluster.assert_sound();
     // Bytes that only the snapshot has are not moved.
-    cluster.run(Op::Unlink(Unlink { at: super::at("d/f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: super::at("d/f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     let newer = cluster.gathered(1000);
     let refused = cluster.swap(newer, vec![piece(new, 0, 1000, 0)]).unwrap_err();
     assert!(refused.code == ErrorCode::Invalid && refused.detail.contains("snapshots"), "{refused}");

@@ -43,7 +43,7 @@ fn symlink(path: &str, target: &str) -> Op {
 }
 
 fn unlink(path: &str) -> Op {
-    Op::Unlink(fs::Unlink { at: at(path), skip_trash: false, remover: 0 })
+    Op::Unlink(fs::Unlink { at: at(path), skip_trash: false, remover: 0, is_journal: false })
 }
 
 fn snapshot(path: &str, name: &'static str) -> Op {

@@ -125,7 +125,7 @@ fn nobody_else_comes_to_it_until_it_is_handed_back() {
     let other = dir.cluster.begin();
     for op in [
         Op::Rmdir(Rmdir { at: at("d"), remover: 0 }),
-        Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0 }),
+        Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0, is_journal: false }),
     ] {
         let refused = opened(dir.cluster.submit(other, 1, 0, op)).unwrap_err();
         assert_eq!(refused, held.error());
@@ -137,7 +137,7 @@ fn nobody_else_comes_to_it_until_it_is_handed_back() {
         other,
         1,
         0,
-        Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0 }),
+        Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0, is_journal: false }),
     ))
     .unwrap();
     dir.cluster.assert_sound();
@@ -170,8 +170,10 @@ fn a_series_that_comes_twice_happens_once() {
     let mut dir = DelegatedDir::new();
     let directory = dir.directory;
     let create = CreateFile { at: child(directory, "f"), mode: 0o644, ..CreateFile::default() };
-    let delegated_ops =
-        [Op::Create(create), Op::Unlink(Unlink { at: child(directory, "f"), skip_trash: false, remover: 0 })];
+    let delegated_ops = [
+        Op::Create(create),
+        Op::Unlink(Unlink { at: child(directory, "f"), skip_trash: false, remover: 0, is_journal: false }),
+    ];
     let delegated_ops = delegated_ops.map(|op| dir.delegated_op(op)).to_vec();
     let (session, seq) = (dir.cluster.session, dir.cluster.seq + 1);
     let first = dir.cluster.submit(
@@ -269,7 +271,13 @@ fn a_session_takes_its_delegations_with_it() {
     let mut dir = DelegatedDir::new();
     let held = dir.create("f");
     dir.perform(Op::Open(OpenInode { inode: held })).unwrap();
-    dir.perform(Op::Unlink(Unlink { at: child(dir.directory, "f"), skip_trash: false, remover: 0 })).unwrap();
+    dir.perform(Op::Unlink(Unlink {
+        at: child(dir.directory, "f"),
+        skip_trash: false,
+        remover: 0,
+        is_journal: false,
+    }))
+    .unwrap();
     dir.create("g");
     dir.cluster
         .leader(Op::ExpireSession(ExpireSession { session: dir.cluster.session, ..Default::default() }))
@@ -278,7 +286,12 @@ fn a_session_takes_its_delegations_with_it() {
     dir.cluster.session = dir.cluster.begin();
     dir.cluster.seq = 0;
     let late = dir
-        .perform(Op::Unlink(Unlink { at: child(dir.directory, "g"), skip_trash: false, remover: 0 }))
+        .perform(Op::Unlink(Unlink {
+            at: child(dir.directory, "g"),
+            skip_trash: false,
+            remover: 0,
+            is_journal: false,
+        }))
         .unwrap_err();
     assert_eq!(late.code, ErrorCode::NotPermitted, "another session has no right to it");
     dir.cluster.assert_sound();
@@ -402,8 +415,13 @@ fn a_new_directory_has_the_rules_of_an_existing_one_once_all_namenodes_have_them
         assert_eq!(opened(dir.cluster.submit(other, 1, 0, chmod.clone())).err(), refusal, "level {level}");
         dir.perform(chmod).unwrap();
 
-        dir.perform(Op::Unlink(Unlink { at: child(dir.directory, "f"), skip_trash: false, remover: 0 }))
-            .unwrap();
+        dir.perform(Op::Unlink(Unlink {
+            at: child(dir.directory, "f"),
+            skip_trash: false,
+            remover: 0,
+            is_journal: false,
+        }))
+        .unwrap();
         let unlinked = dir.cluster.view(|view| crate::unlinked(view, 0, 10).unwrap());
         assert_eq!(unlinked, Vec::from_iter(is_uniform.then_some(file)), "level {level}");
         dir.cluster.assert_sound();
@@ -428,7 +446,13 @@ fn the_existing_directory_around_changes_is_delegated_with_its_content() {
     let other = dir.cluster.begin();
     let opened_there = dir.cluster.submit(other, 1, 0, Op::Open(OpenInode { inode: file }));
     assert_eq!(opened(opened_there).unwrap_err(), held.error());
-    dir.perform(Op::Unlink(Unlink { at: child(dir.directory, "f"), skip_trash: false, remover: 0 })).unwrap();
+    dir.perform(Op::Unlink(Unlink {
+        at: child(dir.directory, "f"),
+        skip_trash: false,
+        remover: 0,
+        is_journal: false,
+    }))
+    .unwrap();
     assert!(dir.cluster.stat("a/b/f").is_err());
     let unlinked = dir.cluster.view(|view| crate::unlinked(view, 0, 10).unwrap());
     assert_eq!(unlinked, [file], "others may have it open");

@@ -90,7 +90,9 @@ fn pages_tile_files_chunks_and_nodes() {
     }
     assert!(placed.len() == 10 && placed.iter().all(|replica| replica.length == 150 && !replica.dropping));
     assert!(cluster.check_node(9, 0, 0).replicas.is_empty());
-    cluster.run(Op::Unlink(Unlink { at: super::at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: super::at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     let placed = cluster.check_node(2, 0, 0).replicas;
     assert!(placed.len() == 10 && placed.iter().all(|replica| replica.dropping), "nobody counts on garbage");
 }
@@ -134,7 +136,9 @@ fn garbage_that_was_forgotten_is_told_and_others_than_root_are_not() {
     let chunk = cluster.allocate();
     cluster.commit(inode, vec![extent(0, chunk, 0, 100)]).unwrap();
     cluster.run(Op::Seal(SealChunk { chunk, length: 100 })).unwrap();
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     assert!(cluster.problems().is_empty(), "it is within its grace");
     cluster.time_ns += 20 * 60 * 1_000_000_000;
     cluster.create("g").unwrap();

@@ -143,7 +143,9 @@ fn the_locks_of_a_file_end_with_it() {
     let file = cluster.create("f").unwrap().inode;
     assert!(cluster.lock(file, 1, Fcntl, range(0, 9, Shared)).unwrap());
     assert!(cluster.lock(file, 1, Fcntl, range(20, 29, Shared)).unwrap());
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     cluster.assert_sound();
     assert_eq!(cluster.lock(file, 1, Fcntl, range(0, 9, Shared)).unwrap_err().code, ErrorCode::Stale);
 }

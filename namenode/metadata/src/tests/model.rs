@@ -210,7 +210,14 @@ fn take(cluster: &mut TestCluster, model: &mut Model, tail: &mut (u64, u64), ste
                 model.remove(path);
             }
             (
-                cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).is_ok(),
+                cluster
+                    .run(Op::Unlink(Unlink {
+                        at: at(path),
+                        skip_trash: false,
+                        remover: 0,
+                        is_journal: false,
+                    }))
+                    .is_ok(),
                 expected,
             )
         }

@@ -88,12 +88,19 @@ fn hard_links_share_an_inode_until_the_last_name_goes() {
         2,
         "renaming one name over another of the same file does nothing"
     );
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     assert_eq!(cluster.stat("g").unwrap().inode, file.inode);
     cluster.mkdir("d").unwrap();
     assert_eq!(code(cluster.run(Op::Link(Link { from: at("d"), at: at("e") }))), ErrorCode::NotPermitted);
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: at("d"), skip_trash: false, remover: 0 }))),
+        code(cluster.run(Op::Unlink(Unlink {
+            at: at("d"),
+            skip_trash: false,
+            remover: 0,
+            is_journal: false
+        }))),
         ErrorCode::IsDirectory
     );
     assert_eq!(code(cluster.run(Op::Rmdir(Rmdir { at: at("g"), remover: 0 }))), ErrorCode::NotDirectory);
@@ -163,7 +170,12 @@ fn permissions_hold_for_everybody_but_root() {
     assert_eq!(code(cluster.stat("private/f")), ErrorCode::PermissionDenied);
     cluster.create("public/mine").unwrap();
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: at("public/roots"), skip_trash: false, remover: 0 }))),
+        code(cluster.run(Op::Unlink(Unlink {
+            at: at("public/roots"),
+            skip_trash: false,
+            remover: 0,
+            is_journal: false
+        }))),
         ErrorCode::NotPermitted
     );
     assert_eq!(code(cluster.run(mode("public/roots", 0o777))), ErrorCode::NotPermitted);
@@ -171,7 +183,12 @@ fn permissions_hold_for_everybody_but_root() {
     assert_eq!(code(cluster.run(Op::SetAttr(away))), ErrorCode::NotPermitted);
     cluster.cred = user(1001);
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: at("public/mine"), skip_trash: false, remover: 0 }))),
+        code(cluster.run(Op::Unlink(Unlink {
+            at: at("public/mine"),
+            skip_trash: false,
+            remover: 0,
+            is_journal: false
+        }))),
         ErrorCode::NotPermitted
     );
     cluster.assert_sound();
@@ -222,7 +239,9 @@ fn extended_attributes_are_kept_and_go_with_the_file() {
     cluster.run(set("user.a", XattrMode::Create)).unwrap();
     assert_eq!(code(cluster.run(set("user.a", XattrMode::Create))), ErrorCode::Exists);
     assert_eq!(code(cluster.run(set("nonsense", XattrMode::Set))), ErrorCode::NotSupported);
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     cluster.assert_sound();
 }
 

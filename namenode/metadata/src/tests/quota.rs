@@ -45,7 +45,8 @@ impl TestCluster {
     }
 
     fn unlink(&mut self, path: &str) {
-        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).unwrap();
+        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0, is_journal: false }))
+            .unwrap();
     }
 }
 

@@ -107,9 +107,13 @@ fn a_clone_shares_the_chunks() {
     assert_eq!(cluster.chunk(chunk).unwrap().live_bytes, 1000 + 500 + 100 + 100 + 100 + 1700);
     cluster.assert_sound();
     // The chunk lives for as long as either file needs it.
-    cluster.run(Op::Unlink(Unlink { at: at("from"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("from"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     assert_eq!(cluster.chunk(chunk).unwrap().live_bytes, 2000);
-    cluster.run(Op::Unlink(Unlink { at: at("to"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("to"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     assert_eq!(cluster.chunk(chunk).unwrap().live_bytes, 0);
     cluster.assert_sound();
 }

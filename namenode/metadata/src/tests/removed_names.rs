@@ -1,17 +1,22 @@
 //! What the trash keeps after `Unlink` and `Rmdir`, and how it comes back.
 
 mod expiry;
+mod moments;
 mod rights;
+mod selections;
 mod trees;
 
 use cairn_proto::fs::{self, RemovedNames, RestoreRemoved};
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_3, LEVEL_0_4};
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::store::RemovedTotals;
 use cairn_proto::{ErrorCode, trash};
 
 use super::*;
+use crate::trash::selection::{Catalog, Contents, Reach, Selection, Step};
+use crate::trash::{REACH_NS, sums};
 
-const MINUTE: i64 = 60_000_000_000;
+const SECOND: i64 = 1_000_000_000;
+const MINUTE: i64 = 60 * SECOND;
 const KEEP: i64 = 100 * MINUTE;
 
 /// Returns a cluster that keeps removed names of any age.
@@ -63,7 +68,7 @@ fn make(cluster: &mut TestCluster, paths: &[&str]) {
 fn removal(remover: u64, path: &str) -> Op {
     match path.ends_with('/') {
         true => Op::Rmdir(fs::Rmdir { at: at(path), remover }),
-        false => Op::Unlink(fs::Unlink { at: at(path), skip_trash: false, remover }),
+        false => Op::Unlink(fs::Unlink { at: at(path), skip_trash: false, remover, is_journal: false }),
     }
 }
 
@@ -86,24 +91,110 @@ fn below(path: &str) -> RemovedNames {
     RemovedNames { path: path.to_owned().into(), ..Default::default() }
 }
 
-fn pages(cluster: &TestCluster, path: &str) -> Vec<fs::Removal> {
-    let mut names = below(path);
-    let mut parts = Vec::new();
+fn list(cluster: &TestCluster, mut names: RemovedNames) -> fs::RemovalList {
+    let mut removals = Vec::new();
     loop {
         let answered = cluster.query(query::Op::ListRemoved(names.clone())).unwrap();
         let answer::Result::Removals(page) = answered else { panic!("{answered:?}") };
-        parts.extend(page.removals);
+        removals.extend(page.removals);
         names.cursor = page.next;
         if names.cursor.is_none() {
-            return parts;
+            return fs::RemovalList { removals, next: None, horizon: page.horizon };
         }
     }
+}
+
+fn pages(cluster: &TestCluster, path: &str) -> Vec<fs::Removal> {
+    list(cluster, below(path)).removals
+}
+
+/// Removes a tree as `cairn rm` does.
+fn discard(cluster: &mut TestCluster, path: &str) {
+    cluster.run(Op::MoveToTrash(fs::MoveToTrash { at: at(path), no_directory: false })).unwrap();
+}
+
+fn catalog(cluster: &TestCluster, path: &str) -> Catalog {
+    let answered = cluster.query(query::Op::ListTrash(fs::ListTrash::default())).unwrap();
+    let answer::Result::Trash(trash) = answered else { panic!("{answered:?}") };
+    Catalog::new(
+        path.as_bytes(),
+        &trash.items,
+        &list(cluster, RemovedNames { each_name: true, ..below(path) }),
+    )
+}
+
+/// Reads a directory of an item. It was at the path `former`.
+fn read_contents(cluster: &TestCluster, directory: &str, former: &str, contents: &mut Contents) {
+    let request = fs::ListDirectory { at: at(directory), ..Default::default() };
+    let answer::Result::Listing(listing) = cluster.query(query::Op::List(request)).unwrap() else { panic!() };
+    for entry in listing.entries {
+        let [path, former] =
+            [directory, former].map(|above| format!("{above}/{}", String::from_utf8_lossy(&entry.name)));
+        let attr = cluster.stat(&path).unwrap();
+        if attr.kind() == fs::FileKind::Directory {
+            contents.add_directory(former.as_bytes(), attr.mtime_ns);
+            read_contents(cluster, &path, &former, contents);
+        } else {
+            contents.add_file(former.as_bytes(), attr.mtime_ns, attr.ctime_ns);
+        }
+    }
+}
+
+/// Selects a path as the command does.
+fn select(cluster: &TestCluster, path: &str) -> Option<Selection> {
+    let mut catalog = catalog(cluster, path);
+    loop {
+        let selection = catalog.select(path.as_bytes(), None, Reach::Earlier)?;
+        let Some(item) = catalog.unread_items(&selection).pop() else { return Some(selection) };
+
+        let mut contents = Contents::default();
+        let (above, _) = std::str::from_utf8(&item.path).unwrap().rsplit_once('/').unwrap();
+        read_contents(cluster, &format!("/.trash/{}/{}", item.uid, item.number), above, &mut contents);
+        catalog.set_contents(item, contents);
+    }
+}
+
+/// Restores a selection as the command does, in place or to a path. Nothing may stay.
+fn put_back(cluster: &mut TestCluster, selection: &Selection, to: &str) {
+    let aim = |former: &[u8]| {
+        (!to.is_empty()).then(|| format!("{to}{}", String::from_utf8_lossy(&former[selection.path.len()..])))
+    };
+    let parents = !to.is_empty();
+    let mut cursor = None;
+
+    for step in selection.steps(cluster.view(|view| crate::meta(view).unwrap().unwrap().feature_level)) {
+        let to = aim(step.path());
+        let mut names = match step {
+            Step::Names(names) => names,
+            Step::Item { number, .. } => {
+                let to = to.and_then(|to| at(&to));
+                cluster
+                    .run(Op::RestoreFromTrash(fs::RestoreFromTrash { item: number, to, parents }))
+                    .unwrap();
+                continue;
+            }
+        };
+
+        let to = bytes::Bytes::from(to.unwrap_or_default());
+        let op = |names| Op::RestoreRemoved(RestoreRemoved { names: Some(names), to: to.clone(), parents });
+        if names.numbers.is_empty() {
+            assert_eq!(steps(cluster, names.clone(), op).1, []);
+        }
+        while !names.numbers.is_empty() {
+            let done = cluster.run(op(RemovedNames { cursor, ..names.clone() })).unwrap();
+            let outcome::Result::RemovedStep(done) = done else { panic!("{done:?}") };
+            assert_eq!(done.kept, []);
+            names.numbers.drain(..done.passed as usize);
+            cursor = Some(fs::RemovedCursor { first_inode: done.first_inode, ..Default::default() });
+        }
+    }
+    cluster.assert_sound();
 }
 
 /// Returns the path and the number of names of each removal.
 fn listed(cluster: &TestCluster) -> Vec<String> {
     let shown = |one: &fs::Removal| format!("{} {}", String::from_utf8_lossy(&one.path), one.names);
-    trash::listed(pages(cluster, "/")).iter().map(shown).collect()
+    sums::listed(pages(cluster, "/")).iter().map(shown).collect()
 }
 
 /// The number of names that steps have dealt with, and the errors of the others.
@@ -215,10 +306,10 @@ fn an_earlier_removal_in_the_tree_stays_removed() {
     let cluster = &mut keeping();
     make(cluster, &["d/", "d/new", "d/old"]);
     remove(cluster, &["d/old"]);
-    cluster.time_ns += 2 * MINUTE;
+    cluster.time_ns += REACH_NS;
     remove(cluster, &["d/", "d/new"]);
-    let fs::Removal { first, last, .. } = trash::latest(b"/d", pages(cluster, "/d"))[0];
-    assert_eq!(steps(cluster, RemovedNames { first, last, ..below("d") }, in_place), (2, vec![]));
+    let selection = select(cluster, "/d").unwrap();
+    put_back(cluster, &selection, "");
     assert_eq!(listed(cluster), ["/d/old 1"]);
 }
 
@@ -272,7 +363,7 @@ fn a_file_that_was_just_saved_by_a_rename_is_as_old_as_its_name() {
         cluster.rename("temporary", name, fs::RenameMode::Replace).unwrap();
     }
     remove(cluster, &["document", "young"]);
-    expiry::pass(cluster, trash::YOUNG_KEEP_NS);
+    expiry::pass(cluster, REACH_NS);
     assert_eq!(listed(cluster), ["/document 1"]);
     assert_eq!(restore(cluster, "document"), (1, Vec::new()));
     assert_eq!(cluster.stat("document").unwrap().size, 25);
@@ -303,7 +394,9 @@ fn exempt_removals_are_for_good() {
     make(cluster, &["scratch/", "skipped", "stepped", "replaced", "new"]);
     make(cluster, &paths);
     cluster.run(set_xattr("scratch", trash::OPT_OUT_XATTR, Vec::new())).unwrap();
-    cluster.run(Op::Unlink(fs::Unlink { at: at("skipped"), skip_trash: true, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(fs::Unlink { at: at("skipped"), skip_trash: true, remover: 0, is_journal: false }))
+        .unwrap();
     cluster.run(Op::RemoveTree(fs::RemoveTree { at: at("stepped"), ..Default::default() })).unwrap();
     cluster.rename("new", "replaced", fs::RenameMode::Replace).unwrap();
     remove(cluster, &paths);
@@ -387,7 +480,12 @@ fn a_delegated_removal_is_kept_and_its_restore_waits_for_the_directory() {
     turn_on(&mut dir.cluster);
     dir.create("f");
     let inode = dir.cluster.stat("d").unwrap().inode;
-    let unlink = fs::Unlink { at: Some(NodeRef { inode, path: "f".into() }), skip_trash: false, remover: 0 };
+    let unlink = fs::Unlink {
+        at: Some(NodeRef { inode, path: "f".into() }),
+        skip_trash: false,
+        remover: 0,
+        is_journal: false,
+    };
     let unlink = dir.delegated_op(Op::Unlink(unlink));
     dir.send_up_to(0, vec![unlink]);
     assert_eq!(dir.cluster.run(in_place(below("d"))).unwrap_err().code, ErrorCode::Delegated);

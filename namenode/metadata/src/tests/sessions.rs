@@ -19,7 +19,7 @@ fn a_repeated_request_gets_the_first_outcome_and_does_nothing() {
 #[test]
 fn a_refusal_is_remembered_too() {
     let mut cluster = TestCluster::new();
-    let unlink = Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 });
+    let unlink = Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false });
     let first = cluster.submit(cluster.session, 1, 0, unlink.clone());
     let create = CreateFile { at: at("f"), mode: 0o644, ..CreateFile::default() };
     opened(cluster.submit(cluster.session, 2, 0, Op::Create(create))).unwrap();
@@ -44,7 +44,9 @@ fn expiry_fences_seals_at_the_committed_length_and_frees_unlinked_files() {
     let file = cluster.create("f").unwrap();
     let doomed = cluster.create("doomed").unwrap();
     cluster.run(Op::Open(OpenInode { inode: doomed.inode })).unwrap();
-    cluster.run(Op::Unlink(Unlink { at: at("doomed"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("doomed"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     let chunk = cluster.allocate();
     cluster.commit(file.inode, vec![extent(0, chunk, 0, 100)]).unwrap();
     cluster
@@ -65,7 +67,9 @@ fn an_unlinked_file_lives_until_its_last_opener_closes_it() {
     let chunk = cluster.allocate();
     cluster.run(Op::Open(OpenInode { inode: file.inode })).unwrap();
     cluster.run(Op::Open(OpenInode { inode: file.inode })).unwrap();
-    cluster.run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })).unwrap();
+    cluster
+        .run(Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     cluster.commit(file.inode, vec![extent(0, chunk, 0, 10)]).unwrap();
     let close = Op::Close(cairn_proto::fs::CloseInodes { inodes: vec![file.inode] });
     cluster.run(close.clone()).unwrap();
@@ -95,7 +99,9 @@ fn a_file_without_names_is_left_to_the_leader() {
     let (removed, closed) = (cluster.create("removed").unwrap(), cluster.create("closed").unwrap());
     cluster.run(Op::Open(OpenInode { inode: closed.inode })).unwrap();
     for path in ["removed", "closed"] {
-        cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).unwrap();
+        cluster
+            .run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0, is_journal: false }))
+            .unwrap();
     }
     let close = |inode: u64| Op::Close(CloseInodes { inodes: vec![inode] });
     let unlinked = |cluster: &TestCluster| cluster.view(|view| crate::unlinked(view, 0, 10).unwrap());

@@ -73,7 +73,8 @@ impl TestCluster {
     }
 
     fn removed(&mut self, path: &str) -> Result<(), Error> {
-        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).map(drop)
+        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0, is_journal: false }))
+            .map(drop)
     }
 
     fn truncate(&mut self, path: &str, size: u64) -> Result<(), Error> {

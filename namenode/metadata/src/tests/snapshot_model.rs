@@ -317,7 +317,12 @@ impl State {
             Step::Create(path) => _ = cluster.create(path),
             Step::Mkdir(path) => _ = cluster.mkdir(path),
             Step::Unlink(path) => {
-                _ = cluster.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 }))
+                _ = cluster.run(Op::Unlink(Unlink {
+                    at: at(path),
+                    skip_trash: false,
+                    remover: 0,
+                    is_journal: false,
+                }))
             }
             Step::Rmdir(path) => _ = cluster.run(Op::Rmdir(Rmdir { at: at(path), remover: 0 })),
             Step::Link(from, to) => _ = cluster.run(Op::Link(Link { from: at(from), at: at(to) })),

@@ -71,7 +71,8 @@ impl TestCluster {
     /// Removes a file, which the leader then deletes.
     fn delete(&mut self, path: &str) {
         let inode = self.stat(path).unwrap().inode;
-        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0 })).unwrap();
+        self.run(Op::Unlink(Unlink { at: at(path), skip_trash: false, remover: 0, is_journal: false }))
+            .unwrap();
         self.leader(Op::Close(CloseInodes { inodes: vec![inode] })).unwrap();
     }
 

@@ -144,7 +144,9 @@ fn the_writers_own_seal_commits_a_tail_and_that_of_a_deleted_file_is_garbage() {
     log.cluster.run(Op::Seal(SealChunk { chunk: log.chunk, length: 11 })).unwrap();
     assert_eq!(log.size(), Ok(11));
     let mut log = Log::with_tail();
-    log.cluster.run(Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0 })).unwrap();
+    log.cluster
+        .run(Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0, is_journal: false }))
+        .unwrap();
     log.cluster.leader(Op::Close(cairn_proto::fs::CloseInodes { inodes: vec![log.inode] })).unwrap();
     log.seal(11);
     assert_eq!(log.cluster.chunk(log.chunk).unwrap().live_bytes, 0);

@@ -82,7 +82,7 @@ fn a_transaction_is_rejected_if_a_file_is_not_as_expected() {
     let mut cluster = cluster();
     let file = cluster.create("f").unwrap();
     let expect = |path, inode, version| vec![ExpectedInode { at: at(path), inode, version }];
-    let unlink = || [Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0 })];
+    let unlink = || [Op::Unlink(Unlink { at: at("f"), skip_trash: false, remover: 0, is_journal: false })];
     let code = |cluster: &mut TestCluster, expected| {
         cluster.run(transaction(expected, unlink())).map(drop).map_err(|error| error.code)
     };

@@ -1,4 +1,4 @@
-//! Determines which items of the trash the leader purges, and turns those that it has chosen for their space into steps.
+//! Determines which items and removed names the leader purges, and turns those that it has chosen for their space into steps.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -6,10 +6,12 @@ use std::ops::ControlFlow;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{ExpireRemoved, FileKind, FreeTrash, mutation};
 use cairn_proto::limits::LEVEL_0_5;
-use cairn_proto::store::{Meta, Trash};
+use cairn_proto::store::{Meta, RemovedTotals, Trash};
 
+use super::limits::exceeds_limit;
+use super::names::table::{self, Index};
 use super::walk::Entry;
-use super::{items, names};
+use super::{REACH_NS, items};
 use crate::accounting::dir_usage::TRASH_DIR_NAME;
 use crate::namespace::resolve::EntryRef;
 use crate::records::InodeRef;
@@ -27,9 +29,62 @@ const MAX_ITEMS: usize = 256;
 /// Maximum number of records that one search reads.
 const MAX_READ: usize = 16 << 10;
 
+/// Whether the time of something that was removed at `time_ns` is over.
+pub(super) fn has_expired(meta: &Meta, time_ns: i64, now_ns: i64) -> bool {
+    meta.trash_keep_ns > 0 && now_ns.saturating_sub(time_ns) >= meta.trash_keep_ns
+}
+
+/// Returns the first young names, up to the number `last`, whose shorter time is over.
+pub(super) fn expired_young(
+    view: &dyn View,
+    last: u64,
+    now_ns: i64,
+) -> Result<Vec<table::Entry>, StoreError> {
+    let is_due = |entry: &table::Entry| entry.number() <= last && now_ns - entry.record.time_ns >= REACH_NS;
+    table::oldest(view, Index::Young, is_due)
+}
+
+/// Whether the namenodes have room for removed names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MetadataSpace {
+    /// They have.
+    Enough,
+    /// A namenode's disk is full.
+    Full,
+}
+
+/// Returns the leader's next step for removed names: by age, by the limit, or for a namenode's disk.
+pub fn next_expiry(
+    view: &dyn View,
+    now_ns: i64,
+    space: MetadataSpace,
+) -> Result<Option<ExpireRemoved>, StoreError> {
+    let meta = records::meta(view)?.unwrap_or_default();
+    let mut left = meta.removed.unwrap_or_default();
+    let lacks_room = |left: &RemovedTotals| space == MetadataSpace::Full || exceeds_limit(&meta, left);
+
+    let is_early = lacks_room(&left);
+    let due = table::oldest(view, Index::All, |entry| {
+        let is_in_the_way = lacks_room(&left);
+        table::count(&mut left, entry, -1);
+        if is_early { is_in_the_way } else { has_expired(&meta, entry.record.time_ns, now_ns) }
+    })?;
+    if let Some(entry) = due.last() {
+        return Ok(Some(ExpireRemoved { last: entry.number(), is_early, ..ExpireRemoved::default() }));
+    }
+
+    // While the trash is off, nothing expires.
+    let young = if meta.trash_keep_ns > 0 { expired_young(view, u64::MAX, now_ns)? } else { Vec::new() };
+    Ok(young.last().map(|entry| ExpireRemoved {
+        last: entry.number(),
+        is_young: true,
+        ..ExpireRemoved::default()
+    }))
+}
+
 /// Whether the leader may purge an item. `for_space`: its room is needed.
 pub(crate) fn is_due(meta: &Meta, record: &Trash, now_ns: i64, for_space: bool) -> bool {
-    let has_expired = meta.trash_keep_ns > 0 && now_ns.saturating_sub(record.time_ns) >= meta.trash_keep_ns;
+    let has_expired = has_expired(meta, record.time_ns, now_ns);
     !record.is_kept && (has_expired || record.remover.is_some() || (for_space && gives_way(meta, record)))
 }
 
@@ -107,6 +162,43 @@ pub(crate) fn leftovers(view: &dyn View, now_ns: i64) -> Result<Option<EntryRef>
     Ok(is_old.then(|| EntryRef { parent, name: LEFTOVERS.to_vec() }))
 }
 
+/// The number of a step that concerns no item. It is below those of all items.
+pub const NO_ITEM: u64 = 1;
+
+/// A leader's search for what expires.
+#[derive(Debug, Default)]
+pub struct Expiry {
+    search: Search,
+    /// Items and removed names expire in turns, so that neither waits for all of the others.
+    is_turn_of_items: bool,
+}
+
+impl Expiry {
+    /// Returns the next step with the number of its item, which is above `after`.
+    pub fn next(
+        &mut self,
+        view: &dyn View,
+        now_ns: i64,
+        after: u64,
+        space: MetadataSpace,
+    ) -> Result<Option<(u64, mutation::Op)>, StoreError> {
+        for _ in 0..2 {
+            self.is_turn_of_items = !self.is_turn_of_items;
+            if self.is_turn_of_items {
+                if let Some(step) = self.search.next(view, now_ns, after)? {
+                    return Ok(Some((
+                        step.items.first().copied().unwrap_or(0),
+                        mutation::Op::FreeTrash(step),
+                    )));
+                }
+            } else if let Some(step) = next_expiry(view, now_ns, space)?.filter(|_| after != NO_ITEM) {
+                return Ok(Some((NO_ITEM, mutation::Op::ExpireRemoved(step))));
+            }
+        }
+        Ok(None)
+    }
+}
+
 /// A leader's search for the items that do not wait for their time. No item becomes one later, so the records before the
 /// first of each kind are read only once.
 #[derive(Debug, Default)]
@@ -164,7 +256,9 @@ impl Victims {
     pub fn next(&mut self, view: &dyn View) -> Result<Option<mutation::Op>, StoreError> {
         let meta = records::meta(view)?.unwrap_or_default();
 
-        let numbers = first_left(&mut self.names, |name| Ok(names::by_number(view, name)?.is_some()))?;
+        let is_kept =
+            |name| Ok(table::by_number(view, name)?.is_some_and(|name| name.record.tombstone.is_none()));
+        let numbers = first_left(&mut self.names, is_kept)?;
         if let Some(&last) = numbers.last() {
             // Earlier levels can only drop all names up to a number.
             let step = match meta.feature_level >= LEVEL_0_5 {

@@ -14,10 +14,10 @@ use cairn_proto::fs::{
     outcome,
 };
 use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
-use cairn_proto::store::Trash;
+use cairn_proto::store::{Inode, Meta, Trash};
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
-use super::charge;
+use super::{charge, purge};
 use crate::accounting::dir_usage::TRASH_DIR_NAME;
 use crate::accounting::{dir_usage, usage};
 use crate::error::{ApplyError, ApplyResult};
@@ -30,7 +30,7 @@ use crate::namespace::resolve::{EntryRef, existing, resolve_place};
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{key, snapshot};
+use crate::{key, snapshot, time};
 
 /// Maximum number of taken numbers that are skipped for a new item, as the log waits for it.
 const MAX_TAKEN: usize = 1024;
@@ -105,6 +105,7 @@ pub(crate) fn add_item(
     } else {
         usage::apply_deltas(batch)?;
         charge::charge(batch, item, from.parent.id)?;
+        purge::names::follow_item(batch, &record.path)?;
     }
     Ok((item, record))
 }
@@ -280,8 +281,8 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListTrash) -> ApplyRe
     if request.all && cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because("only root can list the trash of all users").into());
     }
-    let keep_ns = records::meta(view)?.unwrap_or_default().trash_keep_ns;
-    let mut page = TrashList { keep_ns, ..TrashList::default() };
+    let meta = records::meta(view)?.unwrap_or_default();
+    let mut page = TrashList { keep_ns: meta.trash_keep_ns, ..TrashList::default() };
     let mut rows = Vec::new();
     view.scan(Table::Trash, &key::one(request.after.saturating_add(1)), &[], &mut |at, value| {
         if rows.len() >= PAGE {
@@ -295,10 +296,26 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListTrash) -> ApplyRe
         let record: Trash = records::decode(Table::Trash, &value)?;
         let is_shown = record.remover.is_none() && (request.all || record.uid == cred.uid);
         if is_shown && is_in_place(view, item, &record)? {
-            page.items.push(TrashItem { is_incomplete: record.deleting, ..shown(view, item, &record)? });
+            let changed_ns = changed_ns(view, &meta, item, &record)?;
+            page.items.push(TrashItem {
+                is_incomplete: record.deleting,
+                changed_ns,
+                ..shown(view, item, &record)?
+            });
         }
     }
     Ok(answer::Result::Trash(page))
+}
+
+/// Returns the date at which the file of an item was created or last written. Its ctime cannot tell: that is the date of the move.
+fn changed_ns(view: &dyn View, meta: &Meta, item: u64, record: &Trash) -> Result<Option<i64>, StoreError> {
+    if record.kind() == FileKind::Directory {
+        return Ok(None);
+    }
+
+    let Some((_, entry)) = first_entry(view, item, b"")? else { return Ok(None) };
+    let created_ns = |file: &Inode| time::date_at(meta, file.created_ms.saturating_mul(1_000_000));
+    Ok(records::inode(view, entry.inode)?.map(|file| created_ns(&file).max(file.mtime_ns)))
 }
 
 fn shown(view: &dyn View, item: u64, record: &Trash) -> Result<TrashItem, StoreError> {
@@ -312,6 +329,6 @@ fn shown(view: &dyn View, item: u64, record: &Trash) -> Result<TrashItem, StoreE
         names: tree.inodes,
         bytes: tree.bytes,
         is_kept: record.is_kept,
-        is_incomplete: false,
+        ..TrashItem::default()
     })
 }

@@ -108,7 +108,7 @@ impl Walk {
             } else if let Some(item) = self.item.take() {
                 self.go_on_in(view, item)?;
             } else if self.phase == Phase::YoungNames {
-                self.next_young_name(view)?;
+                self.next_young_name(view, &meta)?;
             } else {
                 self.next_by_age(view, &meta)?;
             }
@@ -116,7 +116,7 @@ impl Walk {
         Ok(found)
     }
 
-    fn next_young_name(&mut self, view: &dyn View) -> Result<(), StoreError> {
+    fn next_young_name(&mut self, view: &dyn View, meta: &Meta) -> Result<(), StoreError> {
         let Some(name) = names::young_after(view, self.last_name)? else {
             self.phase = Phase::ByAge;
             self.last_name = 0;
@@ -124,7 +124,7 @@ impl Walk {
         };
         self.last_name = name.number();
 
-        if names::went_with_directory(view, &name)? {
+        if names::went_with_directory(view, meta, &name)? {
             return Ok(());
         }
         self.young.insert(name.number());

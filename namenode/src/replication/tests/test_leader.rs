@@ -181,7 +181,7 @@ impl TestLeader {
 
     pub fn remove(&mut self, chunk: u64) {
         let at = Some(NodeRef { inode: ROOT_INODE, path: format!("f{chunk}").into_bytes().into() });
-        self.run(Op::Unlink(Unlink { at, skip_trash: false, remover: 0 }));
+        self.run(Op::Unlink(Unlink { at, skip_trash: false, remover: 0, is_journal: false }));
     }
 
     pub fn chunk(&self, id: u64) -> Option<Chunk> {

@@ -1,8 +1,9 @@
 //! The names that the trash keeps after `unlink` and `rmdir`.
 
 use cairn_engine::{File, fs};
+use cairn_metadata::trash::sums::listed;
 use cairn_proto::control::SetDatanodeRequest;
-use cairn_proto::trash::{MIN_AGE_SETTING, UNLINKS_SETTING, listed};
+use cairn_proto::trash::{MIN_AGE_SETTING, UNLINKS_SETTING};
 
 use super::actor::{Actor, content, new_file};
 use super::{Outcome, pause};
@@ -37,7 +38,7 @@ pub async fn a_removed_tree_is_restored_after_a_power_failure(stage: &Stage) -> 
     stage.start(&stage.namenodes).await;
 
     let client = Actor::new(stage).await?;
-    let removals = listed(client.list_removed(&root(), b"/").await?);
+    let removals = listed(client.list_removed(&root(), everything()).await?.removals);
     ensure!(removals.len() == 1, "the tree is listed as {removals:?}");
     restore(&client, "/own").await?;
     ensure!(!client.exists("own/skipped").await?, "a file that was deleted for good is back");
@@ -79,7 +80,10 @@ pub async fn expired_names_free_their_chunks(stage: &Stage) -> Outcome {
     while !replicas_on(&stage.disks).is_empty() {
         pause(500).await;
     }
-    ensure!(client.list_removed(&root(), b"/").await?.is_empty(), "a name has outlived its content");
+    ensure!(
+        client.list_removed(&root(), everything()).await?.removals.is_empty(),
+        "a name has outlived its content"
+    );
     Ok(())
 }
 
@@ -155,6 +159,10 @@ pub(super) async fn keep_new_files(client: &Actor) -> Outcome {
         client.change_setting(&root(), ask).await?;
     }
     Ok(())
+}
+
+fn everything() -> fs::RemovedNames {
+    fs::RemovedNames { path: "/".into(), ..Default::default() }
 }
 
 async fn restore(client: &Actor, path: &'static str) -> Outcome {

@@ -12,8 +12,11 @@ use std::sync::{LazyLock, Once};
 
 use cairn_host::mountinfo::{self, MountRecord};
 use cairn_proto::ROOT_INODE;
+use cairn_proto::fs::NodeRef;
 
 use super::ClusterPath;
+use super::remote::Form;
+use crate::client::Client;
 use crate::exit::{self, Usage};
 
 static IS_TOLERANT: AtomicBool = AtomicBool::new(false);
@@ -32,6 +35,37 @@ pub fn mount_point_of(path: &Path) -> Option<&'static Path> {
     let above = MOUNTS.iter().filter(|mount| path.starts_with(&mount.mount_point));
     let nearest = above.max_by_key(|mount| mount.mount_point.as_os_str().len())?;
     nearest.is_ours().then_some(&nearest.mount_point)
+}
+
+/// Returns the cluster's path for a local one, which need not exist, if that is on a mount of the client's cluster.
+pub async fn in_cluster(client: &Client, local: &OsStr) -> Option<ClusterPath> {
+    // Unlike getcwd, the link also names a directory that was removed.
+    let here = || Some(fs::read_link("/proc/self/cwd").ok()?).filter(|_| *WORKS_BELOW_ROOT);
+    let local = match Path::new(local) {
+        absolute if absolute.is_absolute() => absolute.to_owned(),
+        _ if local.is_empty() || Form::of(local).is_address() => return None,
+        relative => here()?.join(relative),
+    };
+    mount_point_of(&local)?;
+
+    // The last name is not followed: it is what was removed.
+    let mut ancestors = local
+        .ancestors()
+        .skip(usize::from(mount_point_of(local.parent()?).is_some() && local.file_name().is_some()));
+    let (existing, real) = ancestors.find_map(|above| Some((above, fs::canonicalize(above).ok()?)))?;
+    let point = mount_point_of(&real)?;
+
+    // A mount of version 0.5.0 does not tell its cluster.
+    let mut id = [0; 256];
+    let told = rustix::fs::getxattr(point, "system.cairn.cluster_id", &mut id[..]).ok();
+    if told.is_some_and(|length| id[..length] != *client.cluster().cluster_id().as_bytes()) {
+        return None;
+    }
+
+    let top = NodeRef { inode: fs::metadata(point).ok()?.ino(), ..NodeRef::default() };
+    let top = client.cluster().usage(client.cred(), top).await.ok()?.tree?.path;
+    let rest = real.strip_prefix(point).ok()?.join(local.strip_prefix(existing).ok()?);
+    Some(ClusterPath::new(&top).below(rest.as_os_str().as_bytes()))
 }
 
 /// Returns the hint for a cluster path that begins with a local mount point.

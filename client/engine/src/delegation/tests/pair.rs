@@ -151,7 +151,15 @@ impl Pair {
                 let done = self.tree.unlink(&place, now);
                 (
                     done.map(drop),
-                    self.send(0, Op::Unlink(fs::Unlink { at: node(&place), skip_trash: false, remover: 0 })),
+                    self.send(
+                        0,
+                        Op::Unlink(fs::Unlink {
+                            at: node(&place),
+                            skip_trash: false,
+                            remover: 0,
+                            is_journal: false,
+                        }),
+                    ),
                 )
             }
             Step::Rmdir { at } => {

@@ -62,7 +62,9 @@ impl Home {
                 }
             }
             Step::Link { inode, at } => Op::Link(fs::Link { from: node(inode), at: name(at) }),
-            Step::Unlink { at } => Op::Unlink(fs::Unlink { at: name(at), skip_trash: false, remover: 0 }),
+            Step::Unlink { at } => {
+                Op::Unlink(fs::Unlink { at: name(at), skip_trash: false, remover: 0, is_journal: false })
+            }
             Step::Rmdir { at } => Op::Rmdir(fs::Rmdir { at: name(at), remover: 0 }),
             Step::Rename { from, to, .. } => {
                 Op::Rename(fs::Rename { from: name(from), to: name(to), mode: 0 })

@@ -125,7 +125,7 @@ impl Run {
             3 => Op::Symlink(fs::Symlink { at, target: "../ab/f".into(), ..Default::default() }),
             4 => Op::Link(fs::Link { from: other, at }),
             5 => Op::Rename(fs::Rename { from: other, to: at, mode: self.random.random_range(0..3) }),
-            6 => Op::Unlink(fs::Unlink { at, skip_trash: false, remover: 0 }),
+            6 => Op::Unlink(fs::Unlink { at, skip_trash: false, remover: 0, is_journal: false }),
             7 => Op::Rmdir(fs::Rmdir { at, remover: 0 }),
             8 => Op::RemoveTree(fs::RemoveTree {
                 at,

@@ -58,7 +58,12 @@ fn a_number_needs_the_search_permissions_of_a_path() {
         lock(file, fs::LockMode::Exclusive),
         Op::Open(fs::OpenInode { inode: file }),
         Op::Link(fs::Link { from: Some(by_inode(file)), at: at("/tmp/link") }),
-        Op::Unlink(fs::Unlink { at: below(directory, "f"), skip_trash: false, remover: 0 }),
+        Op::Unlink(fs::Unlink {
+            at: below(directory, "f"),
+            skip_trash: false,
+            remover: 0,
+            is_journal: false,
+        }),
     ];
     assert_eq!([home, directory, file].map(|inode| bob_reaches(&cluster, inode)), [true, false, false]);
     for op in changes.clone() {

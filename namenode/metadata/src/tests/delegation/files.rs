@@ -45,7 +45,7 @@ fn others_use_the_directory_and_wait_for_the_file_until_its_session_ends() {
         Op::Rename(Rename { from: at("d/f"), to: at("moved"), mode: 0 }),
         Op::Rename(Rename { from: at("d/g"), to: at("d/f"), mode: 0 }),
         Op::Link(Link { from: inode(file), at: at("link") }),
-        Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0 }),
+        Op::Unlink(Unlink { at: at("d/f"), skip_trash: false, remover: 0, is_journal: false }),
     ] {
         assert_eq!(cluster.run(op.clone()).unwrap_err().code, ErrorCode::Delegated, "{op:?}");
     }

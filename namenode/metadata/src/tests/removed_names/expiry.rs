@@ -3,7 +3,7 @@
 use cairn_proto::fs::{EventKind, ExpireRemoved};
 
 use super::*;
-use crate::trash::{MetadataSpace, next_expiry};
+use crate::trash::expiry::{MetadataSpace, next_expiry};
 
 /// Takes the leader's next step. Returns whether there was one.
 pub(super) fn expire_once(cluster: &mut TestCluster, space: MetadataSpace) -> bool {
@@ -60,7 +60,7 @@ fn names_go_by_age_for_datanodes_and_for_a_full_namenode() {
 }
 
 #[test]
-fn a_young_file_expires_early_unless_its_tree_went_with_it() {
+fn a_young_file_expires_early_unless_its_directory_follows() {
     let cluster = &mut keeping();
     cluster.run(setting(trash::MIN_AGE_SETTING, None)).unwrap();
     make(cluster, &["old"]);
@@ -74,12 +74,12 @@ fn a_young_file_expires_early_unless_its_tree_went_with_it() {
 
     remove_as(cluster, 1, &["d/journal", "alone", "old"]);
     remove_as(cluster, 2, &tree);
-    pass(cluster, trash::YOUNG_KEEP_NS - MINUTE);
+    pass(cluster, REACH_NS - MINUTE);
     assert_eq!(listed(cluster), ["/old 1", "/alone 1", "/d/journal 1", "/d 4"]);
 
     pass(cluster, MINUTE);
-    assert_eq!(listed(cluster), ["/old 1", "/d 4"]);
-    assert_eq!((totals(cluster).young_names, live_bytes(cluster)), (0, 30));
+    assert_eq!(listed(cluster), ["/old 1", "/d/journal 1", "/d 4"], "whoever has removed the directory");
+    assert_eq!((totals(cluster).young_names, live_bytes(cluster)), (0, 40));
     assert!(early_purges(cluster).is_empty());
 }
 

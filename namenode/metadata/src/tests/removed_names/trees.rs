@@ -8,9 +8,9 @@ use proptest::sample::Index;
 
 use super::expiry::{expire_once, pass};
 use super::*;
-use crate::trash::MetadataSpace;
+use crate::trash::expiry::MetadataSpace;
+use crate::trash::selection::Loss;
 
-const SECOND: i64 = MINUTE / 60;
 /// The process that removes the tree.
 const RM: u64 = 9;
 
@@ -52,7 +52,7 @@ fn incomplete_directories(before: &Tree, after: &Tree) -> BTreeSet<String> {
     parents.filter(|parent| after.contains_key(&format!("{parent}/"))).map(str::to_owned).collect()
 }
 
-/// Restores a removal as the command does, and returns its gaps.
+/// Restores a removal as the command of version 0.5.0 does, and returns its gaps.
 fn restore_removal(cluster: &mut TestCluster, removal: &fs::Removal) -> Vec<Gap> {
     let fs::Removal { first, last, remover, .. } = *removal;
     let mut names = RemovedNames { path: removal.path.clone(), first, last, remover, ..Default::default() };
@@ -66,14 +66,16 @@ fn restore_removal(cluster: &mut TestCluster, removal: &fs::Removal) -> Vec<Gap>
         names.cursor = step.next;
         if names.cursor.is_none() {
             cluster.assert_sound();
-            return trash::summed(gaps).into_iter().filter(|gap| gap.entries > 0).collect();
+            return crate::trash::level_13::summed(gaps).into_iter().filter(|gap| gap.entries > 0).collect();
         }
     }
 }
 
-fn restore_latest(cluster: &mut TestCluster, path: &str) -> Vec<Gap> {
-    let removal = trash::latest(path.as_bytes(), pages(cluster, path)).remove(0);
-    restore_removal(cluster, &removal)
+/// Restores a path as the command does, and returns the directories that lack entries.
+fn restore_latest(cluster: &mut TestCluster, path: &str) -> Vec<Loss> {
+    let selection = select(cluster, path).unwrap();
+    put_back(cluster, &selection, "");
+    selection.losses
 }
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -199,19 +201,16 @@ proptest! {
 
         // Nothing is left to restore if all has given way, or if the tree was just a new, empty directory.
         let own = Vec::from_iter(pages(cluster, "/t").into_iter().filter(|part| part.remover == Some(RM)));
-        let Some(removal) = trash::latest(b"/t", own).pop() else {
+        let Some(removal) = sums::joined(own).into_iter().max_by_key(|removal| removal.last) else {
             prop_assert!(!shortages.is_empty() || before.len() == 1);
             return Ok(());
         };
-        if removal.files > 0 {
-            prop_assert_eq!(trash::latest(b"/t", pages(cluster, "/t")), [removal.clone()]);
-        }
 
         let gaps = restore_removal(cluster, &removal);
         let after = tree_of(cluster);
         let named = BTreeSet::from_iter(gaps.iter().map(|gap| String::from_utf8_lossy(&gap.path).into_owned()));
         prop_assert_eq!(&named, &incomplete_directories(&before, &after));
-        prop_assert_eq!(removal.is_incomplete(), !named.is_empty());
+        prop_assert_eq!(removal.missing > 0, !named.is_empty());
         prop_assert!(after.keys().all(|path| before.contains_key(path)), "{:?}", after.keys());
 
         prop_assert!(named.is_empty() || !shortages.is_empty());
@@ -233,13 +232,14 @@ fn a_restore_says_why_entries_are_missing() {
 
     steps(cluster, below("t/purged/f"), Op::PurgeRemoved);
     pass(cluster, KEEP - MINUTE);
-    let gaps = restore_latest(cluster, "/t");
+    let lacks =
+        |directory: &'static str, cause| Loss::Entries { directory: directory.into(), count: 1, cause };
     assert_eq!(
-        Vec::from_iter(gaps.iter().map(|gap| (&gap.path[..], gap.entries, gap.cause()))),
+        restore_latest(cluster, "/t"),
         [
-            (&b"/t/exempt"[..], 1, GapCause::Exempt),
-            (&b"/t/old"[..], 1, GapCause::Expired),
-            (&b"/t/purged"[..], 1, GapCause::Purged),
+            lacks("/t/exempt", GapCause::Exempt),
+            lacks("/t/old", GapCause::Expired),
+            lacks("/t/purged", GapCause::Purged)
         ]
     );
 }

@@ -81,7 +81,7 @@ fn not_even_root_changes_a_mirror_until_it_is_promoted() {
     cluster.run(Op::SetTrash(SetTrash { keep_ns: 1 << 40 })).unwrap();
     for op in [
         Op::Mkdir(Mkdir { at: at("/up/m/x"), ..Default::default() }),
-        Op::Unlink(Unlink { at: at("/up/m/d/old"), skip_trash: false, remover: 0 }),
+        Op::Unlink(Unlink { at: at("/up/m/d/old"), skip_trash: false, remover: 0, is_journal: false }),
         Op::Link(Link { from: by_number(old), at: at("/out") }),
         Op::SetAttr(SetAttr { at: at("/up/m"), mode: Some(0), ..Default::default() }),
         Op::SetAttr(SetAttr { at: by_number(old), mode: Some(0), ..Default::default() }),

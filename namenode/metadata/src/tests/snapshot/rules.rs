@@ -17,7 +17,12 @@ fn nothing_in_a_snapshot_can_be_changed() {
     assert_eq!(code(cluster.mkdir("d/.snapshot")), ErrorCode::ReadOnly);
     assert_eq!(code(cluster.removed("d/.snapshot/s/f")), ErrorCode::ReadOnly);
     assert_eq!(
-        code(cluster.run(Op::Unlink(Unlink { at: here(top, "f"), skip_trash: false, remover: 0 }))),
+        code(cluster.run(Op::Unlink(Unlink {
+            at: here(top, "f"),
+            skip_trash: false,
+            remover: 0,
+            is_journal: false
+        }))),
         ErrorCode::ReadOnly
     );
     assert_eq!(

@@ -4,8 +4,8 @@ use cairn_proto::fs::{Link, RemoveXattr, RenameMode, SetAttr};
 use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 
 use super::*;
-use crate::trash::charge::GRACE_NS;
 use crate::namespace::removal::MAX_REMOVED;
+use crate::trash::charge::GRACE_NS;
 
 /// Returns a cluster in which user 7 acts, and has `q` with a quota of 100 bytes.
 fn with_quota(level: u32) -> TestCluster {

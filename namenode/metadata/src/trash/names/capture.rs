@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::credentials::is_protected;
-use cairn_proto::fs::{FileKind, ListedXattr};
-use cairn_proto::limits::{LEVEL_0_5, MAX_PATH};
+use cairn_proto::fs::{FileKind, ListedXattr, Unlink};
+use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6, MAX_PATH};
 use cairn_proto::store::{Inode, InodeRights, Meta, RemovedName};
 use cairn_proto::trash::{MIN_AGE_SETTING, OPT_OUT_XATTR, UNLINKS_SETTING};
 
@@ -77,16 +77,42 @@ pub(crate) fn inherit_age(batch: &mut Batch, heir: &mut InodeRef, replaced: &Ino
     }
 }
 
+/// Who removes a name.
+#[derive(Clone, Copy)]
+pub(crate) enum Remover {
+    /// The process with this number; 0: it is not known.
+    Process(u64),
+    /// That process, as the writer of the SQLite database whose journal this is.
+    Writer(u64),
+}
+
+impl Remover {
+    /// Returns the remover of an unlink, unless that bypasses the trash.
+    pub fn of(meta: &Meta, request: &Unlink) -> Option<Remover> {
+        if request.is_journal && meta.feature_level >= LEVEL_0_6 {
+            return Some(Remover::Writer(request.remover));
+        }
+        (!request.skip_trash).then_some(Remover::Process(request.remover))
+    }
+}
+
+/// Whether something that was created at the log time `created_ms` is new at `time_ns`.
+pub(super) fn is_new(meta: &Meta, created_ms: i64, time_ns: i64) -> bool {
+    let min_age_ms = settings::value(meta, MIN_AGE_SETTING).unwrap_or(DEFAULT_MIN_AGE_MS);
+    (time_ns / 1_000_000).abs_diff(created_ms) < min_age_ms
+}
+
 /// Records a name that is about to be removed, if the trash keeps it. The caller stores the victim and its parent,
-/// and calls [`super::evict`] after that.
+/// and calls `purge::names::evict` after that.
 pub(crate) fn keep(
     batch: &mut Batch,
     place: &mut EntryRef,
     victim: &mut InodeRef,
-    remover: u64,
+    remover: Remover,
 ) -> ApplyResult<()> {
-    let min_age_ms = settings::value(&batch.meta, MIN_AGE_SETTING).unwrap_or(DEFAULT_MIN_AGE_MS);
-    let is_young = creation_ms(batch).abs_diff(victim.inode.created_ms) < min_age_ms;
+    let is_journal = matches!(remover, Remover::Writer(_));
+    let (Remover::Process(remover) | Remover::Writer(remover)) = remover;
+    let is_young = is_journal || is_new(&batch.meta, victim.inode.created_ms, batch.now);
     let keeps_whole_trees = batch.meta.feature_level >= LEVEL_0_5;
     if !is_on(&batch.meta) || (!keeps_whole_trees && (is_young || victim.inode.kind() == FileKind::Socket)) {
         return Ok(());
@@ -104,7 +130,7 @@ pub(crate) fn keep(
     // A name that is not kept counts, too, so that a restore can report it.
     let removing = Removing { path: &path, remover, now_ns: batch.now };
     let entries = removing.taken_from(&victim.inode);
-    if keeps_whole_trees {
+    if keeps_whole_trees && !is_journal {
         removing.count_in(&mut place.parent.inode, entries.map_or(batch.now, |taken| taken.first_ns));
     }
     if batch.removal_site.is_exempt || path.len() > MAX_PATH {
@@ -122,8 +148,22 @@ pub(crate) fn keep(
         place.parent.inode.created_ms = place.parent.inode.created_ms.min(victim.inode.created_ms);
     }
 
+    let joins_removals = batch.meta.feature_level >= LEVEL_0_6;
+    if joins_removals {
+        let last_old_ns = batch.meta.removed.map(|totals| totals.last_old_ns).filter(|time_ns| *time_ns > 0);
+        record.is_journal = is_journal;
+        record.was_emptied = removing.finds_emptied(&victim.inode);
+        record.is_young &= !record.was_emptied;
+        record.overlaps_old = record.is_young
+            && last_old_ns.is_some_and(|time_ns| time_ns / 1_000_000 >= victim.inode.created_ms);
+    }
+
     victim.inode.removed_names += u32::from(record.inode != 0);
-    table::insert(batch, &path, record);
+    let number = table::insert(batch, &path, record);
+    if joins_removals && !is_young {
+        table::note_old(batch, remover, number);
+        batch.meta.removed.get_or_insert_default().last_old_ns = batch.now;
+    }
     Ok(())
 }
 

@@ -1,17 +1,19 @@
-//! Tells whether a removed tree is whole.
+//! Counts what removals take from each directory.
 //!
-//! Each directory counts the entries that a removal takes from it, and its record gets that count. Whatever loses one of them
-//! later need not say so: the names that are left fall short of it.
+//! The record of a directory gets the count of its own remover. So a selection notices entries that have left no tombstone: those that
+//! bypassed the trash, that a user has purged, or that are hidden from this user.
 
 use cairn_proto::checksum::crc32c;
-use cairn_proto::fs::{Cred, Gap, GapCause};
-use cairn_proto::store::{Inode, RemovedEntries, RemovedName};
-use cairn_proto::trash::{OPT_OUT_XATTR, max_pause_ns};
+use cairn_proto::fs::{Cred, FileKind, GapCause};
+use cairn_proto::limits::LEVEL_0_6;
+use cairn_proto::store::{Inode, Meta, RemovedEntries, RemovedName};
+use cairn_proto::trash::OPT_OUT_XATTR;
 
 use super::rights;
 use super::table::{self, Entry};
 use crate::store::{StoreError, View};
-use crate::trash::purge::names as purge;
+use crate::trash::expiry::has_expired;
+use crate::trash::{REACH_NS, max_pause_ns};
 use crate::txn::batch::Batch;
 
 /// Number of processes for which a directory keeps a count.
@@ -28,6 +30,12 @@ impl Removing<'_> {
     /// Returns what the same removal has taken from the entry itself, if that is a directory.
     pub fn taken_from(&self, victim: &Inode) -> Option<RemovedEntries> {
         victim.removals.iter().copied().find(|taken| self.continues(taken, self.path, self.now_ns))
+    }
+
+    /// Whether any process has just removed entries from the entry itself.
+    pub fn finds_emptied(&self, victim: &Inode) -> bool {
+        let is_recent = |taken: &RemovedEntries| self.now_ns - taken.last_ns < REACH_NS;
+        victim.removals.iter().any(|taken| is_recent(taken) && taken.path_crc == crc32c(self.path))
     }
 
     /// Counts the entry in its directory. Its own removal has begun at `first_ns`.
@@ -52,51 +60,48 @@ impl Removing<'_> {
     }
 }
 
-/// Returns the record of the directory that has counted a name, if the same removal has taken it.
+/// Returns the record of the directory that a name was in, if that was removed, too.
 fn directory_of(view: &dyn View, name: &Entry) -> Result<Option<Entry>, StoreError> {
-    let has_counted = |taken: RemovedEntries| {
-        name.record.remover == Some(taken.remover) && taken.first_ns <= name.record.time_ns
-    };
-    let directory = table::next_at(view, table::parent_of(&name.path()), name.number())?;
-    Ok(directory.filter(|directory| directory.record.entries.is_some_and(has_counted)))
+    let next = table::next_at(view, table::parent_of(&name.path()), name.number())?;
+    Ok(next.filter(|directory| directory.record.kind() == FileKind::Directory))
 }
 
-/// Whether a name is part of a removed tree.
-pub(crate) fn went_with_directory(view: &dyn View, name: &Entry) -> Result<bool, StoreError> {
-    Ok(directory_of(view, name)?.is_some())
+/// Whether the count in the record of a directory includes a name.
+fn has_counted(directory: &RemovedName, name: &RemovedName) -> bool {
+    let includes =
+        |taken: RemovedEntries| name.remover == Some(taken.remover) && taken.first_ns <= name.time_ns;
+    !name.is_journal && directory.entries.is_some_and(includes)
+}
+
+/// Whether a name is part of a removed tree: its own process has gone on to remove its directory, or any other soon has.
+pub(crate) fn went_with_directory(view: &dyn View, meta: &Meta, name: &Entry) -> Result<bool, StoreError> {
+    let Some(Entry { record: directory, .. }) = directory_of(view, name)? else { return Ok(false) };
+    let has_followed = meta.feature_level >= LEVEL_0_6 && directory.time_ns - name.record.time_ns < REACH_NS;
+    Ok(has_followed || has_counted(&directory, &name.record))
 }
 
 /// Takes a name out of the count of its directory: it was restored by itself, and is not missing.
 pub(super) fn uncount(batch: &mut Batch, name: &Entry) -> Result<(), StoreError> {
     let Some(directory) = directory_of(batch, name)? else { return Ok(()) };
-    let fewer = |taken: RemovedEntries| RemovedEntries { count: taken.count.saturating_sub(1), ..taken };
-    let record = RemovedName { entries: directory.record.entries.map(fewer), ..directory.record.clone() };
-    table::replace(batch, &directory, &record);
+    let mut record = RemovedName { was_emptied: false, ..directory.record.clone() };
+    if has_counted(&record, &name.record) {
+        record.entries.iter_mut().for_each(|taken| taken.count = taken.count.saturating_sub(1));
+    }
+
+    if record != directory.record {
+        table::replace(batch, &directory, &record);
+    }
     Ok(())
 }
 
-/// Lists what a name adds to the gaps of a restore: it fills one in its directory, and opens one for each of its own entries.
-pub(super) fn of(batch: &Batch, cred: &Cred, name: &Entry) -> Vec<Gap> {
-    let Some(remover) = name.record.remover else { return Vec::new() };
-    let path = name.path();
-
-    let filled = Gap { path: table::parent_of(&path).to_vec().into(), remover, entries: -1, cause: 0 };
-    let opened = name.record.entries.map(|taken| Gap {
-        path: path.into(),
-        remover,
-        entries: taken.count as i64,
-        cause: cause(batch, cred, &name.record, taken).into(),
-    });
-    [filled].into_iter().chain(opened).collect()
-}
-
-/// Returns why entries of a directory are missing, if any are.
-fn cause(batch: &Batch, cred: &Cred, directory: &RemovedName, taken: RemovedEntries) -> GapCause {
+/// Returns why a user may find fewer entries of a directory than were removed from it.
+pub(in crate::trash) fn cause(meta: &Meta, cred: &Cred, directory: &RemovedName) -> GapCause {
+    let first_ns = directory.entries.map_or(directory.time_ns, |taken| taken.first_ns);
     if directory.xattrs.iter().any(|attribute| attribute.name == OPT_OUT_XATTR) {
         GapCause::Exempt
     } else if !directory.directory.as_ref().is_some_and(|inode| rights::could_empty(cred, inode)) {
         GapCause::Permission
-    } else if purge::has_expired(&batch.meta, taken.first_ns, batch.now) {
+    } else if has_expired(meta, first_ns, meta.time_ns) {
         GapCause::Expired
     } else {
         GapCause::Purged

@@ -6,15 +6,15 @@
 mod capture;
 pub(super) mod gaps;
 mod listing;
-mod restoration;
+pub(super) mod restoration;
 pub(super) mod rights;
 pub(super) mod table;
 
-pub(crate) use capture::{Site, creation_ms, inherit_age, keep};
+pub(crate) use capture::{Remover, Site, creation_ms, inherit_age, keep};
 pub(crate) use gaps::went_with_directory;
 pub(crate) use listing::list;
 pub(crate) use restoration::restore;
-pub(crate) use table::{by_number, check, first_after, young_after};
+pub(crate) use table::{check, first_after, young_after};
 
 /// Age below which a file is young, unless the cluster has another setting.
 pub const DEFAULT_MIN_AGE_MS: u64 = 60_000;

@@ -3,10 +3,12 @@
 //! Each name is restored completely or not at all, and by its path alone. So a restore that was interrupted can begin again.
 //! No symbolic link is followed: another user may have put one in the place of a directory.
 
-use cairn_proto::fs::{Cred, FileKind, KeptEntry, RemovedCursor, RemovedStep, RestoreRemoved, outcome};
-use cairn_proto::limits::{LEVEL_0_5, MAX_LINKS};
+use std::ops::ControlFlow;
+
+use cairn_proto::fs::{Cred, FileKind, KeptEntry, RemovedNames, RemovedStep, RestoreRemoved, outcome};
+use cairn_proto::limits::{LEVEL_0_6, MAX_LINKS};
 use cairn_proto::store::{Inode, InodeRights, RemovedName};
-use cairn_proto::{DelegationConflict, ErrorCode, ROOT_INODE, path, trash};
+use cairn_proto::{DelegationConflict, Error, ErrorCode, ROOT_INODE, path};
 
 use super::table::{self, Entry};
 use super::{gaps, rights};
@@ -23,6 +25,7 @@ use crate::records::InodeRef;
 use crate::sessions::delegation;
 use crate::snapshot::mirror;
 use crate::store::Table;
+use crate::trash::level_13;
 use crate::trash::purge::names as purge;
 use crate::txn::batch::Batch;
 use crate::{key, schedule};
@@ -31,15 +34,15 @@ use crate::{key, schedule};
 const MAX_LOOKUPS: usize = 4096;
 
 /// What holds for all names of a restore.
-struct Restore<'a> {
-    cred: &'a Cred,
+pub(in crate::trash) struct Restore<'a> {
+    pub cred: &'a Cred,
     /// The path that is restored, and the one that it gets.
-    from: Vec<&'a [u8]>,
+    pub from: Vec<&'a [u8]>,
     to: Vec<&'a [u8]>,
     /// The user has chosen the place, and so decided who can reach it.
     is_moved: bool,
     makes_parents: bool,
-    first_inode: u64,
+    pub first_inode: u64,
 }
 
 /// Takes a step.
@@ -50,78 +53,94 @@ pub(crate) fn restore(
 ) -> ApplyResult<outcome::Result> {
     let selection =
         request.names.as_ref().ok_or_else(|| ErrorCode::Malformed.because("the request selects no names"))?;
-    let (entries, next) = table::select(batch, cred, selection)?;
     let is_moved = !request.to.is_empty();
-    let first_inode = selection.cursor.as_ref().map_or(batch.meta.next_inode, |cursor| cursor.first_inode);
     let restore = Restore {
         cred,
         from: path::components(&selection.path)?,
         to: path::components(if is_moved { &request.to[..] } else { &selection.path[..] })?,
         is_moved,
         makes_parents: request.parents,
-        first_inode,
+        first_inode: selection.cursor.as_ref().map_or(batch.meta.next_inode, |cursor| cursor.first_inode),
     };
 
-    let mut done = RemovedStep { next, ..RemovedStep::default() };
-    let mut lookups = 0;
-    let mut finished = 0;
-    let mut previous = selection.cursor.as_ref().map(|cursor| table::path_in(&cursor.after));
-    for entry in &entries {
-        let former = entry.path();
-        let mut target = restore.to.clone();
-        target.extend(path::components(&former)?.into_iter().skip(restore.from.len()));
-        lookups += target.len();
-
-        // A program may have removed one name several times. The last version comes first, and the others stay.
-        let is_repeated = previous.replace(former.clone()).as_ref() == Some(&former);
-        let is_superseded =
-            is_repeated && entry.record.directory.is_none() && batch.meta.feature_level >= LEVEL_0_5;
-        if !is_superseded && !restore.is_placeholder(batch, entry, selection.first)? {
-            match restore.attempt(batch, entry, &target) {
-                Ok(()) => {
-                    done.names += 1;
-                    done.bytes = done.bytes.saturating_add(entry.record.bytes);
-                }
-                Err(ApplyError::Refused(error)) => {
-                    done.kept.push(KeptEntry { path: entry.path().into(), error: Some(error.into()) });
-                }
-                // The next step begins with the recall, so the work before it is not done again.
-                Err(ApplyError::Delegated(_)) if finished > 0 => break,
-                Err(error) => return Err(error),
-            }
-        }
-
-        done.gaps.extend(gaps::of(batch, cred, entry));
-        finished += 1;
-        if lookups >= MAX_LOOKUPS {
-            break;
-        }
-    }
-
-    done.gaps = trash::summed(done.gaps);
-    if finished < entries.len() {
-        let after = entries[finished - 1].key.clone().into();
-        done.next = Some(RemovedCursor { after, ..RemovedCursor::default() });
-    }
-    if let Some(next) = &mut done.next {
-        next.first_inode = first_inode;
-    }
+    let done = match selection.numbers.is_empty() || batch.meta.feature_level < LEVEL_0_6 {
+        true => level_13::restore_range(batch, &restore, selection)?,
+        false => restore.by_numbers(batch, selection)?,
+    };
     Ok(outcome::Result::RemovedStep(done))
 }
 
-impl Restore<'_> {
-    /// Whether a name is a new, empty directory in the place of one that the same removal had taken with its entries.
-    fn is_placeholder(&self, batch: &Batch, entry: &Entry, first: u64) -> ApplyResult<bool> {
-        if !entry.record.is_young || entry.record.directory.is_none() {
-            return Ok(false);
-        }
+/// The progress of one step.
+#[derive(Default)]
+pub(in crate::trash) struct Step {
+    pub done: RemovedStep,
+    /// Number of names that it has dealt with.
+    pub passed: usize,
+    lookups: usize,
+}
 
-        let oldest = table::next_at(batch, &entry.path(), first.saturating_sub(1))?;
-        Ok(oldest.is_some_and(|Entry { record, .. }| {
-            record.entries.is_some()
-                && record.remover == entry.record.remover
-                && rights::could_remove(self.cred, &record, self.from.len())
-        }))
+impl Step {
+    /// Counts a name as dealt with, and returns whether the step goes on.
+    pub fn pass(&mut self, lookups: usize) -> bool {
+        self.passed += 1;
+        self.lookups += lookups;
+        self.lookups < MAX_LOOKUPS
+    }
+
+    fn keep(&mut self, path: Vec<u8>, error: Error) {
+        self.done.kept.push(KeptEntry { path: path.into(), error: Some(error.into()) });
+    }
+}
+
+impl<'a> Restore<'a> {
+    fn by_numbers(&self, batch: &mut Batch, selection: &RemovedNames) -> ApplyResult<RemovedStep> {
+        let mut step = Step::default();
+        for entry in table::select_numbers(batch, self.cred, selection)? {
+            let Some(entry) = entry.filter(|entry| entry.record.tombstone.is_none()) else {
+                let error =
+                    ErrorCode::Stale.because("an entry has left the trash meanwhile; see `cairn events`");
+                step.keep(selection.path.to_vec(), error);
+                step.pass(0);
+                continue;
+            };
+
+            let former = entry.path();
+            let target = self.target_of(&former)?;
+            if self.take(batch, &entry, &target, &mut step)?.is_break() || !step.pass(target.len()) {
+                break;
+            }
+        }
+        Ok(RemovedStep { passed: step.passed as u32, first_inode: self.first_inode, ..step.done })
+    }
+
+    /// Returns the names of the path that an entry gets.
+    pub fn target_of<'b>(&self, former: &'b [u8]) -> ApplyResult<Vec<&'b [u8]>>
+    where
+        'a: 'b,
+    {
+        let rest = path::components(former)?.into_iter().skip(self.from.len());
+        Ok(self.to.iter().copied().chain(rest).collect())
+    }
+
+    /// Restores a name, or notes why it stays. Breaks if the step has to end before it.
+    pub fn take(
+        &self,
+        batch: &mut Batch,
+        entry: &Entry,
+        target: &[&[u8]],
+        step: &mut Step,
+    ) -> ApplyResult<ControlFlow<()>> {
+        match self.attempt(batch, entry, target) {
+            Ok(()) => {
+                step.done.names += 1;
+                step.done.bytes = step.done.bytes.saturating_add(entry.record.bytes);
+            }
+            Err(ApplyError::Refused(error)) => step.keep(entry.path(), error),
+            // The next step begins with the recall, so the work before it is not done again.
+            Err(ApplyError::Delegated(_)) if step.passed > 0 => return Ok(ControlFlow::Break(())),
+            Err(error) => return Err(error),
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Restores a name, or changes nothing.
@@ -163,8 +182,7 @@ impl Restore<'_> {
         if target.len() == self.to.len() {
             gaps::uncount(batch, entry)?;
         }
-        table::remove(batch, entry);
-        Ok(())
+        Ok(table::remove(batch, entry)?)
     }
 
     /// Returns the directory at a path with its guards, and makes what is missing of it for `entry`.

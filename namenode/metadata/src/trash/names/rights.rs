@@ -36,7 +36,7 @@ fn as_inode(rights: &InodeRights) -> Inode {
 
 /// Whether a user who knows the first `known` names of the path could have found the name and removed it. Such a user
 /// could have moved it anywhere, and gains nothing by a restore.
-pub(super) fn could_remove(cred: &Cred, record: &RemovedName, known: usize) -> bool {
+pub(in crate::trash) fn could_remove(cred: &Cred, record: &RemovedName, known: usize) -> bool {
     let passes = |guard: &InodeRights| {
         let knows_name = cred.uid == record.uid || (guard.depth as usize) < known;
         permits(cred, &as_inode(guard), if knows_name { SEARCH } else { READ | SEARCH })

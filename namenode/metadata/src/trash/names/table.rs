@@ -3,17 +3,18 @@
 //! A record's key is its path with NUL for each slash, two NULs, and its inverted number. So a tree is one range, in which
 //! a directory precedes its entries, and the newest version of a name precedes the older ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use cairn_proto::fs::{Cred, FileKind, RemovedCursor, RemovedNames};
-use cairn_proto::limits::{LEVEL_0_4, LEVEL_0_5};
+use cairn_proto::fs::{Cred, RemovedCursor, RemovedNames};
+use cairn_proto::limits::{LEVEL_0_4, LEVEL_0_5, LEVEL_0_6};
 use cairn_proto::path;
-use cairn_proto::store::{Inode, RemovedName, RemovedTotals};
+use cairn_proto::store::{Inode, RemovedName, RemovedTotals, Tombstone};
 use prost::Message;
 
 use super::rights;
 use crate::error::ApplyResult;
+use crate::namespace::system_dirs::is_in;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records, require_level};
@@ -31,6 +32,13 @@ pub(in crate::trash) enum Index {
     All = 1,
     /// Of the records with `is_young`.
     Young = 2,
+}
+
+/// The first byte of the keys that lead from a remover to the number of its last name that was not young.
+const OLD_BY_REMOVER: u8 = 3;
+
+fn remover_key(remover: u64) -> Vec<u8> {
+    [&[OLD_BY_REMOVER][..], &key::one(remover)].concat()
 }
 
 impl Index {
@@ -67,6 +75,10 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    pub fn new(path: &[u8], number: u64, record: RemovedName) -> Entry {
+        Entry { key: key_of(path, number), record }
+    }
+
     pub fn number(&self) -> u64 {
         number_in(&self.key)
     }
@@ -77,6 +89,11 @@ impl Entry {
 
     pub fn stored_bytes(&self) -> u64 {
         (self.key.len() + self.record.encoded_len()) as u64
+    }
+
+    /// Whether it can come back with what is at and below `path`.
+    pub fn returns_with(&self, path: &[u8]) -> bool {
+        self.record.tombstone.is_none() && (!self.record.is_journal || self.path() == path)
     }
 }
 
@@ -125,10 +142,14 @@ pub(in crate::trash) fn count(totals: &mut RemovedTotals, entry: &Entry, sign: i
         totals.young_names = totals.young_names.saturating_add_signed(sign);
         totals.young_record_bytes = totals.young_record_bytes.saturating_add_signed(bytes);
     }
+    if entry.record.tombstone.is_some() {
+        totals.tombstones = totals.tombstones.saturating_add_signed(sign);
+        totals.tombstone_record_bytes = totals.tombstone_record_bytes.saturating_add_signed(bytes);
+    }
 }
 
-/// Adds a record with the next number.
-pub(in crate::trash) fn insert(batch: &mut Batch, path: &[u8], record: RemovedName) {
+/// Adds a record with the next number, and returns that.
+pub(in crate::trash) fn insert(batch: &mut Batch, path: &[u8], record: RemovedName) -> u64 {
     let mut number = batch.meta.removed.unwrap_or_default().last + 1;
     if batch.meta.feature_level >= LEVEL_0_5 {
         // Items have the numbers of inodes. With one sequence for both, a number selects one thing in the trash.
@@ -136,16 +157,32 @@ pub(in crate::trash) fn insert(batch: &mut Batch, path: &[u8], record: RemovedNa
         batch.meta.next_inode = number + 1;
     }
 
-    let entry = Entry { key: key_of(path, number), record };
+    add(batch, &Entry::new(path, number, record));
+    number
+}
+
+/// Adds a record whose number is free, and has not expired.
+pub(in crate::trash) fn add(batch: &mut Batch, entry: &Entry) {
+    let number = entry.number();
     let totals = batch.meta.removed.get_or_insert_default();
-    totals.last = number;
-    count(totals, &entry, 1);
+    totals.last = totals.last.max(number);
+    count(totals, entry, 1);
 
     batch.set_record(Table::Removed, &entry.key, &entry.record);
     if entry.record.is_young {
         batch.set(Table::Removed, &Index::Young.key(number), entry.key.clone());
     }
-    batch.set(Table::Removed, &Index::All.key(number), entry.key);
+    batch.set(Table::Removed, &Index::All.key(number), entry.key.clone());
+}
+
+/// Notes that a remover has taken the name with this number, which was not young.
+pub(in crate::trash) fn note_old(batch: &mut Batch, remover: u64, number: u64) {
+    batch.set(Table::Removed, &remover_key(remover), key::one(number).to_vec());
+}
+
+/// Returns the number that [`note_old`] has noted last for a remover, if that name is still there.
+pub(in crate::trash) fn last_old(view: &dyn View, remover: u64) -> Result<Option<u64>, StoreError> {
+    Ok(view.get(Table::Removed, &remover_key(remover))?.and_then(|value| key::number(&value, 0)))
 }
 
 /// Changes a record. It cannot become young.
@@ -161,14 +198,17 @@ pub(in crate::trash) fn replace(batch: &mut Batch, entry: &Entry, record: &Remov
 }
 
 /// Removes a record. The caller updates its inode.
-pub(in crate::trash) fn remove(batch: &mut Batch, entry: &Entry) {
+pub(in crate::trash) fn remove(batch: &mut Batch, entry: &Entry) -> Result<(), StoreError> {
     count(batch.meta.removed.get_or_insert_default(), entry, -1);
 
     batch.remove(Table::Removed, &entry.key);
     batch.remove(Table::Removed, &Index::All.key(entry.number()));
     if entry.record.is_young {
         batch.remove(Table::Removed, &Index::Young.key(entry.number()));
+    } else if last_old(batch, entry.record.remover())? == Some(entry.number()) {
+        batch.remove(Table::Removed, &remover_key(entry.record.remover()));
     }
+    Ok(())
 }
 
 /// Returns a record that an index names.
@@ -214,6 +254,20 @@ pub(in crate::trash) fn inode_of(view: &dyn View, record: &RemovedName) -> Resul
         .ok_or_else(|| StoreError::Damaged(format!("table removed names missing inode {}", record.inode)))
 }
 
+/// Returns the tombstone that a record has, or would leave. It has the times of the file or directory.
+pub(in crate::trash) fn tombstone_for(
+    view: &dyn View,
+    record: &RemovedName,
+) -> Result<Tombstone, StoreError> {
+    let of =
+        |inode: &Inode| Tombstone { created_ms: inode.created_ms, mtime_ns: inode.mtime_ns, is_early: false };
+    match (record.tombstone, &record.directory) {
+        (Some(tombstone), _) => Ok(tombstone),
+        (None, Some(directory)) => Ok(of(directory)),
+        (None, None) => Ok(of(&inode_of(view, record)?)),
+    }
+}
+
 /// Returns the directory at a path that held the name with this number: the first one removed after it, or else the last.
 pub(in crate::trash) fn directory_at(
     view: &dyn View,
@@ -222,7 +276,7 @@ pub(in crate::trash) fn directory_at(
 ) -> Result<Option<RemovedName>, StoreError> {
     const MAX_VERSIONS: usize = 8;
     let (mut versions, _) = read(view, &path_key(path, &[0, 0]), &path_key(path, &[0, 1]), MAX_VERSIONS)?;
-    versions.retain(|entry| entry.record.kind() == FileKind::Directory);
+    versions.retain(|entry| entry.record.directory.is_some());
     let index = versions.iter().rposition(|entry| entry.number() > number).unwrap_or(0);
     Ok(versions.into_iter().nth(index).map(|entry| entry.record))
 }
@@ -283,6 +337,37 @@ pub(in crate::trash) fn select(
     Ok((entries, next.map(|number| RemovedCursor { after, number, ..RemovedCursor::default() })))
 }
 
+/// Returns for the first of `selection.numbers` their records, unless they are gone or not the user's to take.
+pub(in crate::trash) fn select_numbers(
+    view: &dyn View,
+    cred: &Cred,
+    selection: &RemovedNames,
+) -> ApplyResult<Vec<Option<Entry>>> {
+    require_level(&records::meta(view)?.unwrap_or_default(), LEVEL_0_6)?;
+    let names = path::components(&selection.path)?;
+    let top = path_of(&names);
+    let is_open =
+        |entry: &Entry| is_in(&entry.path(), &top) && rights::could_remove(cred, &entry.record, names.len());
+
+    let mut entries = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut bytes = 0;
+    for &number in selection.numbers.iter().take(MAX_RECORDS) {
+        let entry = by_number(view, number)?.filter(|entry| seen.insert(number) && is_open(entry));
+        bytes += entry.as_ref().map_or(0, Entry::stored_bytes);
+        entries.push(entry);
+        if bytes >= MAX_BYTES as u64 {
+            break;
+        }
+    }
+    Ok(entries)
+}
+
+/// Returns the first records below a directory, up to those of one step.
+pub(in crate::trash) fn below(view: &dyn View, directory: &[u8]) -> Result<Vec<Entry>, StoreError> {
+    Ok(read(view, &path_key(directory, &[0, 1]), &path_key(directory, &[1]), MAX_RECORDS)?.0)
+}
+
 /// Returns the oldest records for as long as they are wanted, up to those of one step.
 pub(in crate::trash) fn oldest(
     view: &dyn View,
@@ -321,13 +406,16 @@ pub(crate) fn check(
     problems: &mut Vec<String>,
 ) -> Result<(), StoreError> {
     let recorded = records::meta(view)?.and_then(|meta| meta.removed).unwrap_or_default();
-    let RemovedTotals { last, expired, young_expired, .. } = recorded;
-    let mut counted = RemovedTotals { last, expired, young_expired, ..RemovedTotals::default() };
+    let RemovedTotals { last, expired, young_expired, last_old_ns, horizon, .. } = recorded;
+    let mut counted =
+        RemovedTotals { last, expired, young_expired, last_old_ns, horizon, ..RemovedTotals::default() };
+    let mut removers = 0;
     let mut names: BTreeMap<u64, u32> = BTreeMap::new();
     let mut after = recorded.expired;
     while let Some(entry) = first_after(view, after)?.filter(|entry| entry.number() > after) {
         after = entry.number();
         count(&mut counted, &entry, 1);
+        removers += u64::from(last_old(view, entry.record.remover())? == Some(after));
         let is_indexed =
             after > young_expired && view.get(Table::Removed, &Index::Young.key(after))?.is_some();
         if is_indexed != entry.record.is_young {
@@ -354,7 +442,7 @@ pub(crate) fn check(
         rows += 1;
         ControlFlow::Continue(())
     })?;
-    if counted != recorded || rows != 2 * counted.names + counted.young_names {
+    if counted != recorded || rows != 2 * counted.names + counted.young_names + removers {
         problems
             .push(format!("table removed has {rows} rows and {counted:?} but the record says {recorded:?}"));
     }

@@ -5,7 +5,7 @@ use cairn_proto::fs::{Cred, FreeTrash, TrashPurged, outcome};
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{EarlyPurgeCause, Trash};
 
-use super::early;
+use super::{early, traces};
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
 use crate::key;
@@ -42,6 +42,9 @@ pub(crate) fn purge_due(batch: &mut Batch, items: &[u64], for_space: bool) -> Ap
         } else if is_in_place(batch, item, &record)? {
             if for_space && !is_due(&batch.meta, &record, batch.now, false) {
                 early::record(batch, EarlyPurgeCause::Datanodes)?;
+            }
+            if !record.deleting {
+                traces::leave_of_item(batch, item, &record)?;
             }
             let part = match record.uid != 0 && batch.meta.feature_level >= LEVEL_0_3 {
                 true => expire(batch, item, record, &mut left)?,

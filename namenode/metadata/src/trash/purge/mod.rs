@@ -3,3 +3,4 @@
 mod early;
 pub(crate) mod items;
 pub(crate) mod names;
+mod traces;

@@ -1,29 +1,25 @@
-//! Retains the inodes of removed names, and drops both: on request, by age, at the limit, and for space.
+//! Retains the inodes of removed names, and drops both.
 
 use std::collections::BTreeSet;
 
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{Cred, ExpireRemoved, RemovedNames, RemovedStep, outcome};
-use cairn_proto::limits::LEVEL_0_5;
-use cairn_proto::store::{EarlyPurgeCause, Inode, Meta, RemovedName, RemovedTotals, Retained};
-use cairn_proto::trash::{MAX_NAMES_SETTING, YOUNG_KEEP_NS};
+use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6};
+use cairn_proto::store::{EarlyPurgeCause, Inode, RemovedName, RemovedTotals, Retained, Tombstone};
 
 use super::early;
+use super::traces::{self, Horizon};
 use crate::data::tiers::Demand;
 use crate::error::ApplyResult;
 use crate::namespace::open;
-use crate::records::{self, InodeRef};
-use crate::settings;
+use crate::records::InodeRef;
 use crate::snapshot::coverage;
-use crate::store::{StoreError, View};
+use crate::store::StoreError;
+use crate::trash::expiry::{expired_young, has_expired};
+use crate::trash::limits::{exceeds_limit, exceeds_young_limit};
+use crate::trash::names::gaps;
 use crate::trash::names::table::{self, Entry, Index};
-use crate::trash::names::{DEFAULT_MAX_NAMES, gaps};
 use crate::txn::batch::Batch;
-
-/// The limit on the names also allows so many bytes of records for each: paths and attributes may be long.
-const RECORD_BYTES_PER_NAME: u64 = 1024;
-/// Young names may always be as many as the limit divided by this.
-const YOUNG_SHARE: u64 = 4;
 
 /// Hides a file that would be deleted but for its removed names.
 pub(crate) fn retain(batch: &mut Batch, id: u64, mut inode: Inode) -> ApplyResult<()> {
@@ -61,7 +57,23 @@ pub(in crate::trash) fn revive(batch: &mut Batch, inode: &mut Inode) {
 
 /// Drops a removed name, and deletes its inode if nothing else keeps that.
 fn drop_name(batch: &mut Batch, entry: &Entry) -> ApplyResult<()> {
-    table::remove(batch, entry);
+    table::remove(batch, entry)?;
+    release_inode(batch, entry)
+}
+
+/// As [`drop_name`], but leaves a tombstone if there is room for one.
+fn bury(batch: &mut Batch, entry: &Entry, tombstone: Tombstone) -> ApplyResult<()> {
+    if entry.record.is_journal || !traces::admits(batch, tombstone, entry.record.time_ns) {
+        return drop_name(batch, entry);
+    }
+
+    let rest =
+        RemovedName { inode: 0, bytes: 0, directory: None, xattrs: Vec::new(), ..entry.record.clone() };
+    table::replace(batch, entry, &RemovedName { is_young: false, tombstone: Some(tombstone), ..rest });
+    release_inode(batch, entry)
+}
+
+fn release_inode(batch: &mut Batch, entry: &Entry) -> ApplyResult<()> {
     let id = entry.record.inode;
     if id == 0 {
         return Ok(());
@@ -78,67 +90,75 @@ fn drop_name(batch: &mut Batch, entry: &Entry) -> ApplyResult<()> {
 
 fn drop_names(batch: &mut Batch, entries: &[Entry]) -> ApplyResult<RemovedStep> {
     entries.iter().try_for_each(|entry| drop_name(batch, entry))?;
+    Ok(sum_of(entries))
+}
+
+fn sum_of(entries: &[Entry]) -> RemovedStep {
     let bytes = entries.iter().map(|entry| entry.record.bytes).fold(0, u64::saturating_add);
-    Ok(RemovedStep { names: entries.len() as u64, bytes, ..RemovedStep::default() })
+    RemovedStep { names: entries.len() as u64, bytes, ..RemovedStep::default() }
 }
 
 /// As [`drop_names`], for the oldest. The next search begins behind them, since a scan pays for recently removed keys.
 fn drop_oldest(batch: &mut Batch, entries: &[Entry]) -> ApplyResult<RemovedStep> {
     if let Some(last) = entries.last() {
         batch.meta.removed.get_or_insert_default().expired = last.number();
+        traces::advance(batch, Horizon::Oldest, last.record.time_ns);
     }
     drop_names(batch, entries)
 }
 
 /// Takes a step of a user's purge.
 pub(crate) fn purge(batch: &mut Batch, cred: &Cred, request: &RemovedNames) -> ApplyResult<outcome::Result> {
+    if !request.numbers.is_empty() && batch.meta.feature_level >= LEVEL_0_6 {
+        let found = table::select_numbers(batch, cred, request)?;
+        let passed = found.len() as u32;
+        let entries = Vec::from_iter(found.into_iter().flatten());
+        return Ok(outcome::Result::RemovedStep(RemovedStep { passed, ..drop_names(batch, &entries)? }));
+    }
+
     let (entries, next) = table::select(batch, cred, request)?;
     Ok(outcome::Result::RemovedStep(RemovedStep { next, ..drop_names(batch, &entries)? }))
 }
 
-/// Ends the first young names: drops those that were removed alone, and makes the others ordinary ones.
-fn settle_young(batch: &mut Batch, entries: &[Entry]) -> ApplyResult<()> {
+/// Ends the first young names: drops those that were removed alone, and makes the others ordinary ones. Returns how many it has dropped.
+fn settle_young(batch: &mut Batch, entries: &[Entry]) -> ApplyResult<usize> {
+    let mut dropped = 0;
     for entry in entries {
         batch.meta.removed.get_or_insert_default().young_expired = entry.number();
-        if gaps::went_with_directory(batch, entry)? {
-            table::replace(batch, entry, &RemovedName { is_young: false, ..entry.record.clone() });
+        if gaps::went_with_directory(batch, &batch.meta, entry)? {
+            keep_in_full(batch, entry);
+            continue;
+        }
+
+        // Most are temporary files, which no restore of an old file would have selected.
+        dropped += 1;
+        if entry.record.overlaps_old || table::last_old(batch, entry.record.remover())?.is_some() {
+            bury(batch, entry, table::tombstone_for(batch, &entry.record)?)?;
         } else {
+            traces::advance(batch, Horizon::Young, entry.record.time_ns);
             drop_name(batch, entry)?;
         }
     }
+    Ok(dropped)
+}
+
+fn keep_in_full(batch: &mut Batch, entry: &Entry) {
+    table::replace(batch, entry, &RemovedName { is_young: false, ..entry.record.clone() });
+}
+
+/// Notes that an item has taken what was at a path, so that the young names below it stay, as those of any removed tree.
+pub(in crate::trash) fn follow_item(batch: &mut Batch, path: &[u8]) -> Result<(), StoreError> {
+    if batch.meta.feature_level < LEVEL_0_6 {
+        return Ok(());
+    }
+    let totals = batch.meta.removed.get_or_insert_default();
+    totals.last_old_ns = batch.now;
+
+    if totals.young_names > 0 {
+        let young = table::below(batch, path)?.into_iter().filter(|entry| entry.record.is_young);
+        young.for_each(|entry| keep_in_full(batch, &entry));
+    }
     Ok(())
-}
-
-fn max_names(meta: &Meta) -> u64 {
-    settings::value(meta, MAX_NAMES_SETTING).unwrap_or(DEFAULT_MAX_NAMES)
-}
-
-fn exceeds(names: u64, record_bytes: u64, most: u64) -> bool {
-    names > most || record_bytes > most * RECORD_BYTES_PER_NAME
-}
-
-/// Whether there are too many names. Young ones do not count, so that they displace no others.
-fn exceeds_limit(meta: &Meta, totals: &RemovedTotals) -> bool {
-    let names = totals.names.saturating_sub(totals.young_names);
-    exceeds(names, totals.record_bytes.saturating_sub(totals.young_record_bytes), max_names(meta))
-}
-
-/// Whether there are too many young names. They have the room that the others leave, and a share of their own.
-fn exceeds_young_limit(meta: &Meta, totals: &RemovedTotals) -> bool {
-    let most = max_names(meta);
-    exceeds(totals.names, totals.record_bytes, most)
-        && exceeds(totals.young_names, totals.young_record_bytes, most.div_ceil(YOUNG_SHARE))
-}
-
-/// Whether the time of a name that was removed at `time_ns` is over.
-pub(in crate::trash) fn has_expired(meta: &Meta, time_ns: i64, now_ns: i64) -> bool {
-    meta.trash_keep_ns > 0 && now_ns.saturating_sub(time_ns) >= meta.trash_keep_ns
-}
-
-/// Returns the first young names, up to the number `last`, whose shorter time is over.
-fn expired_young(view: &dyn View, last: u64, now_ns: i64) -> Result<Vec<Entry>, StoreError> {
-    let is_due = |entry: &Entry| entry.number() <= last && now_ns - entry.record.time_ns >= YOUNG_KEEP_NS;
-    table::oldest(view, Index::Young, is_due)
 }
 
 /// Drops the oldest name if there are too many. Each removal does, so clients cannot outrun the leader.
@@ -148,8 +168,7 @@ pub(crate) fn evict(batch: &mut Batch) -> ApplyResult<()> {
         let is_exceeded = |totals: &RemovedTotals| exceeds_young_limit(&batch.meta, totals);
         let Some(before) = batch.meta.removed.filter(is_exceeded) else { break };
         let oldest = table::young_after(batch, before.young_expired)?;
-        settle_young(batch, oldest.as_slice())?;
-        if batch.meta.removed.is_some_and(|after| after.names < before.names) {
+        if settle_young(batch, oldest.as_slice())? > 0 {
             early::record(batch, EarlyPurgeCause::YoungNameLimit)?;
         }
     }
@@ -181,13 +200,16 @@ pub(crate) fn expire(batch: &mut Batch, request: &ExpireRemoved) -> ApplyResult<
 fn give_way(batch: &mut Batch, numbers: &[u64]) -> ApplyResult<RemovedStep> {
     let mut entries = Vec::new();
     for &number in BTreeSet::from_iter(numbers) {
-        entries.extend(table::by_number(batch, number)?);
+        entries.extend(table::by_number(batch, number)?.filter(|entry| entry.record.tombstone.is_none()));
     }
 
     if !entries.is_empty() {
         early::record(batch, EarlyPurgeCause::Datanodes)?;
     }
-    drop_names(batch, &entries)
+    for entry in &entries {
+        bury(batch, entry, Tombstone { is_early: true, ..table::tombstone_for(batch, &entry.record)? })?;
+    }
+    Ok(sum_of(&entries))
 }
 
 /// The age is checked again: the retention may just have changed.
@@ -202,42 +224,4 @@ fn expire_oldest(batch: &mut Batch, request: &ExpireRemoved) -> ApplyResult<Remo
         early::record(batch, cause)?;
     }
     drop_oldest(batch, &due)
-}
-
-/// Whether the namenodes have room for removed names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MetadataSpace {
-    /// They have.
-    Enough,
-    /// A namenode's disk is full.
-    Full,
-}
-
-/// Returns the leader's next step by age, by the limit, or for a namenode's disk.
-pub fn next_expiry(
-    view: &dyn View,
-    now_ns: i64,
-    space: MetadataSpace,
-) -> Result<Option<ExpireRemoved>, StoreError> {
-    let meta = records::meta(view)?.unwrap_or_default();
-    let mut left = meta.removed.unwrap_or_default();
-    let lacks_room = |left: &RemovedTotals| space == MetadataSpace::Full || exceeds_limit(&meta, left);
-
-    let is_early = lacks_room(&left);
-    let due = table::oldest(view, Index::All, |entry| {
-        let is_in_the_way = lacks_room(&left);
-        table::count(&mut left, entry, -1);
-        if is_early { is_in_the_way } else { has_expired(&meta, entry.record.time_ns, now_ns) }
-    })?;
-    if let Some(entry) = due.last() {
-        return Ok(Some(ExpireRemoved { last: entry.number(), is_early, ..ExpireRemoved::default() }));
-    }
-
-    // While the trash is off, nothing expires.
-    let young = if meta.trash_keep_ns > 0 { expired_young(view, u64::MAX, now_ns)? } else { Vec::new() };
-    Ok(young.last().map(|entry| ExpireRemoved {
-        last: entry.number(),
-        is_young: true,
-        ..ExpireRemoved::default()
-    }))
 }

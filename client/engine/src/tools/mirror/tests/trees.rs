@@ -134,7 +134,7 @@ pub async fn change(cluster: &Cluster, top: &str, fixed: &[&str], rng: &mut StdR
             Op::Rename(fs::Rename { from: Some(moved.place.clone()), to: new, mode: rng.random_range(0..3) })
         }
         (15, _) if any.attr.kind() != FileKind::Directory => {
-            Op::Unlink(fs::Unlink { at: place, skip_trash: false, remover: 0 })
+            Op::Unlink(fs::Unlink { at: place, skip_trash: false, remover: 0, is_journal: false })
         }
         (15, _) if !is_fixed(any) => Op::Rmdir(fs::Rmdir { at: place, remover: 0 }),
         (16, _) => {
