@@ -64,10 +64,10 @@ fn an_smb_client_and_the_command_read_each_others_files() {
     assert_eq!(fs::read_to_string(back).unwrap(), "ZoneId=3");
     assert_eq!(cluster.ok(&["find", "/projects", "-name", "10*"]), "/projects/10:15\n");
 
-    // A name in Latin-1 is the first in its directory.
+    // The names that Samba cannot convert cost only themselves.
     let (tree, copy) = (cluster.scratch("names"), cluster.scratch("copy"));
     [&tree, &copy].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
-    for name in [&b"5\xb5m"[..], "5µm".as_bytes(), b"last"] {
+    for name in [&b"5\xb5m"[..], "5µm".as_bytes(), "a\u{ffff}".as_bytes(), b"last"] {
         fs::write(tree.join(OsStr::from_bytes(name)), "x").unwrap();
     }
     cluster.ok(&["put", text(&tree), "/projects/"]);

@@ -188,18 +188,20 @@ impl MountState {
     }
 
     /// Whether an entry is left out because Samba cannot convert its name. With the module `catia`, Samba 4.17 takes such a name
-    /// for the end of the directory, and its client would miss all further entries without an error.
+    /// for the end of the directory, and its client would miss all further entries without an error. U+FFFF lies beyond the end
+    /// of that module's table, and ends the client's connection.
     fn hides_from_samba(&self, directory: u64, entry: &DirectoryEntry) -> bool {
         static WARNING: Once = Once::new();
         let is_for_samba = self.options.snapshot_times && self.options.is_for_file_server();
-        let is_hidden = is_for_samba && std::str::from_utf8(&entry.name).is_err();
+        let is_convertible = || std::str::from_utf8(&entry.name).is_ok_and(|name| !name.contains('\u{ffff}'));
+        let is_hidden = is_for_samba && !is_convertible();
 
         if is_hidden {
             WARNING.call_once(|| {
                 tracing::warn!(
                     directory,
                     name = %entry.name.escape_ascii(),
-                    "name not listed: Samba needs UTF-8; rename it on another mount; further names are not logged"
+                    "name not listed: Samba needs UTF-8 without U+FFFF; rename it on another mount; further names are not logged"
                 )
             });
         }
