@@ -132,32 +132,45 @@ fn replicas_are_replaced_only_after_a_maintenance_and_then_the_datanode_can_be_f
 }
 
 #[test]
-fn the_trash_is_purged_only_for_a_datanode_that_can_then_be_forgotten() {
-    let cluster =
-        Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--dead-after", "2", "--trash", "7d"]);
-    let file = cluster.scratch("file");
+fn a_datanode_is_forgotten_with_the_lost_files_of_the_trash_and_no_others() {
+    let cluster = Cluster::up(&["--datanodes", "2", "--replication", "2", "--dead-after", "2"]);
+    let (file, back) = (cluster.scratch("file"), cluster.scratch("back"));
     make_file(&file, 300_000, 73);
-    cluster.ok(&["put", text(&file), "/removed"]);
-    cluster.ok(&["put", text(&file), "/live"]);
-    cluster.ok(&["rm", "/removed"]);
-    cluster.wait_for("both chunks are sealed", |status| status["open_chunks"] == 0);
+    cluster.ok(&["mkdir", "-p", "/project/scratch"]);
+    cluster.ok(&["policy", "set", "1x", "/project/scratch"]);
+    cluster.ok(&["put", text(&file), "/project/thesis"]);
+    cluster.ok(&["put", text(&file), "/project/scratch/lost"]);
+    let status = cluster.wait_for("three replicas are sealed", |status| {
+        let replicas = |host| datanode(status, host)["replicas"].as_u64().unwrap();
+        status["open_chunks"] == 0 && replicas("dn1") + replicas("dn2") == 3
+    });
+    let victim = ["dn1", "dn2"].into_iter().find(|host| datanode(&status, host)["replicas"] == 2).unwrap();
 
-    cluster.kill("dn1");
-    cluster.wait_for("only the live file is missing", |status| status["repair"]["missing"] == 1);
-    let refusal = cluster.fails(&["node", "forget", "dn1"]);
+    cluster.kill(victim);
+    cluster.wait_for("a file is missing", |status| status["repair"]["missing"] == 1);
+    let refusal = cluster.fails(&["node", "forget", victim]);
     assert!(refusal.contains("no other replica"), "{refusal}");
-    assert!(cluster.ok(&["trash", "ls"]).contains("/removed"));
 
-    cluster.ok(&["rm", "/live"]);
+    cluster.ok(&["rm", "-r", "/project"]);
+    cluster.ok(&["node", "forget", victim]);
     cluster.wait_for("no file is missing", |status| status["repair"]["missing"] == 0);
-    cluster.ok(&["node", "forget", "dn1"]);
-    assert!(!cluster.ok(&["trash", "ls"]).contains("/removed"));
+
+    let failure = cluster.fails(&["trash", "restore", "/project"]);
+    assert!(failure.contains("/project/scratch/lost") && !failure.contains("thesis"), "{failure}");
+    cluster.ok(&["get", "/project/thesis", text(&back)]);
+    assert!(std::fs::read(&back).unwrap() == std::fs::read(&file).unwrap());
+    cluster.wait_for("the restored file is missing", |status| status["repair"]["missing"] == 1);
+
+    // A forgotten datanode that returns after all brings its replicas along.
+    cluster.start(victim);
+    cluster.wait_for("the file is back", |status| status["repair"]["missing"] == 0);
+    assert!(cluster.run(&["cat", "/project/scratch/lost"]).stdout == std::fs::read(&file).unwrap());
 }
 
 #[test]
-fn a_removed_file_is_not_purged_while_another_of_its_datanodes_may_return() {
+fn a_removed_file_is_not_given_up_while_another_of_its_datanodes_may_return() {
     let shape = ["--namenodes", "1", "--datanodes", "2", "--replication", "2"];
-    let cluster = Cluster::up(&[&shape[..], &["--dead-after", "2", "--trash", "7d"]].concat());
+    let cluster = Cluster::up(&[&shape[..], &["--dead-after", "2"]].concat());
     let (file, back) = (cluster.scratch("file"), cluster.scratch("back"));
     make_file(&file, 300_000, 75);
     cluster.ok(&["put", text(&file), "/file"]);
@@ -178,9 +191,9 @@ fn a_removed_file_is_not_purged_while_another_of_its_datanodes_may_return() {
 }
 
 #[test]
-fn the_lost_stripes_of_a_removed_file_are_purged_once_their_dead_datanodes_are_decommissioned() {
+fn the_lost_stripes_of_a_removed_file_are_given_up_once_their_dead_datanodes_are_decommissioned() {
     let shape = ["--namenodes", "1", "--datanodes", "3", "--chunk-size", "1M", "--compact-after", "1"];
-    let cluster = Cluster::up(&[&shape[..], &["--dead-after", "2", "--trash", "7d"]].concat());
+    let cluster = Cluster::up(&[&shape[..], &["--dead-after", "2"]].concat());
     let file = cluster.scratch("file");
     make_file(&file, 8 << 20, 74);
     cluster.ok(&["mkdir", "/cold"]);
@@ -203,4 +216,9 @@ fn the_lost_stripes_of_a_removed_file_are_purged_once_their_dead_datanodes_are_d
 
     cluster.ok(&["node", "decommission", "--force", "dn2", "dn3"]);
     cluster.ok(&["node", "forget", "dn2", "dn3"]);
+    assert!(cluster.ok(&["trash", "ls"]).contains("/cold/file"));
+    cluster.ok(&["fsck"]);
+
+    cluster.ok(&["trash", "empty"]);
+    cluster.wait_for("the stripes are dissolved", |status| status["stripes"]["stripes"] == 0);
 }

@@ -9,6 +9,7 @@ mod commit_records;
 mod compact;
 mod confinement;
 mod delegation;
+mod forgetting;
 mod fsck;
 mod listing_details;
 mod locks;

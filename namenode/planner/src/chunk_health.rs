@@ -338,6 +338,17 @@ pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
     actions
 }
 
+/// Whether a chunk is lost once the dead datanode `gone` is forgotten: neither its stripe nor the return of another datanode can
+/// bring it back. The trash does not wait for room to restore a part.
+pub fn is_beyond_repair(chunk: &ChunkView, nodes: &Nodes, gone: u32) -> bool {
+    let is_awaited = |node: &Node| !(node.is_present() || node.is_given_up() && node.is_leaving());
+    let may_return = |id: u32| id != gone && nodes.get(&id).is_some_and(is_awaited);
+
+    let actions = evaluate(chunk, nodes);
+    let will_be_restored = actions.restore && (actions.obstacle.is_none() || chunk.claim != Claim::Trash);
+    actions.survivors == 0 && !will_be_restored && !chunk.holders().any(may_return)
+}
+
 /// What is left of a chunk's stripe.
 struct StripeState {
     /// Each part has a good replica.

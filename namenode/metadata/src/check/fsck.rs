@@ -171,7 +171,7 @@ fn check_record(
 ) -> Result<(), StoreError> {
     let is_open = record.state() == ChunkState::Open;
     let is_dead = records::is_dead(record);
-    if record.replicas.is_empty() && (is_open || !is_dead) {
+    if record.replicas.is_empty() && !record.is_given_up && (is_open || !is_dead) {
         problems.push("no replica of it is known".into());
     }
     for node in record.replicas.iter().chain(&record.pending_deletion) {

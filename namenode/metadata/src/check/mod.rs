@@ -195,7 +195,8 @@ fn check_chunks(
         }
         // A chunk that is being gathered has no replica at first, and no byte that a file could lose.
         let is_dead = records::is_dead(chunk);
-        if chunk.replicas.is_empty() && (!is_dead || chunk.state() == ChunkState::Open) {
+        if chunk.replicas.is_empty() && !chunk.is_given_up && (!is_dead || chunk.state() == ChunkState::Open)
+        {
             problems.push(format!("chunk {id} has no replica"));
         }
         if chunk.state() == ChunkState::Open {

@@ -243,6 +243,7 @@ pub(crate) fn add_replica(batch: &mut Batch, request: &AddReplica) -> ApplyResul
     let is_new = !chunk.replicas.contains(&request.node);
     if is_new {
         chunk.replicas.push(request.node);
+        chunk.is_given_up = false;
         batch.set(Table::NodeChunk, &key::node_chunk(request.node, request.chunk), Vec::new());
     }
     let class = (request.storage_class != 0).then_some(request.storage_class);

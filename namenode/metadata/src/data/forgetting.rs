@@ -3,30 +3,23 @@
 use std::collections::BTreeSet;
 
 use cairn_proto::fs::{ChunkState, DatanodeForgotten, Event, EventKind, ForgetDatanode, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
-use cairn_proto::store::{Chunk, Meta};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_6};
+use cairn_proto::store::Chunk;
 use cairn_proto::{ErrorCode, datanode_name};
 
 use crate::backup_hold::Hold;
-use crate::data::classes;
+use crate::data::{classes, live_pieces};
 use crate::error::ApplyResult;
-use crate::store::{StoreError, Table, View};
+use crate::snapshot::coverage;
+use crate::store::{StoreError, Table};
+use crate::trash::membership::Membership;
 use crate::txn::batch::Batch;
 use crate::{events, key, records, require_level};
 
 /// Maximum number of chunks out of whose records one command takes a datanode.
-const FORGOTTEN_AT_ONCE: usize = 1024;
-
-/// The result of a dry run over some chunks of a datanode.
-#[derive(Debug, PartialEq, Eq)]
-pub enum DryRun {
-    /// A chunk needs the datanode, for this reason.
-    Refused(String),
-    /// The chunks from this id on are still to be checked.
-    GoesOn(u64),
-    /// No chunk needs it.
-    Passed,
-}
+pub const FORGOTTEN_AT_ONCE: usize = 1024;
+/// Number of extents of lost chunks after which a command takes no further chunk.
+const EXTENTS_AT_ONCE: usize = if cfg!(test) { 4 } else { 4096 };
 
 /// Takes a datanode out of the records of some chunks, and removes its own after the last. If it ever returns, it is a new
 /// datanode whose replicas are adopted where they are needed.
@@ -38,20 +31,22 @@ pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult
     };
 
     let ids = records::seconds_between(batch, (Table::NodeChunk, node.into()), (0, 0), FORGOTTEN_AT_ONCE)?;
-    let conditions = Conditions::new(&batch.meta, batch.now, request);
+    let mut step = Step { request, trash: Membership::new(&batch.meta), extents: 0 };
+    let mut forgotten = 0;
     for &id in &ids {
-        let mut chunk = batch.chunk(id)?;
-        if let Some(detail) = conditions.objection(batch, id, &chunk)? {
+        if step.extents >= EXTENTS_AT_ONCE {
+            break;
+        }
+
+        let chunk = batch.chunk(id)?;
+        if let Some(detail) = step.objection(batch, id, &chunk)? {
             return Err(ErrorCode::NotPermitted.because(detail).into());
         }
-        chunk.replicas.retain(|holder| *holder != node);
-        classes::prune(&mut chunk);
-        chunk.pending_deletion.retain(|holder| *holder != node);
-        batch.remove(Table::NodeChunk, &key::node_chunk(node, id));
-        batch.set_chunk(id, &chunk);
+        remove_holder(batch, id, chunk, node);
+        forgotten += 1;
     }
 
-    let end = ids.len() < FORGOTTEN_AT_ONCE;
+    let end = forgotten == ids.len() && ids.len() < FORGOTTEN_AT_ONCE;
     if end {
         batch.remove(Table::Datanode, &key::node(node));
         batch.remove(Table::DatanodeUuid, record.uuid.as_bytes());
@@ -64,76 +59,60 @@ pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult
         };
         events::record(batch, event)?;
     }
-    Ok(outcome::Result::DatanodeForgotten(DatanodeForgotten { replicas: ids.len() as u64, end }))
+    Ok(outcome::Result::DatanodeForgotten(DatanodeForgotten { replicas: forgotten as u64, end }))
 }
 
-/// Checks whether the datanode could be forgotten if the trash gave up the chunks `purged`, and their stripes ended.
-/// Begins at the chunk `from`.
-pub fn dry_run(
-    view: &dyn View,
-    request: &ForgetDatanode,
-    purged: &BTreeSet<u64>,
-    from: u64,
-    now_ns: i64,
-) -> Result<DryRun, StoreError> {
-    let conditions = Conditions::new(&records::meta(view)?.unwrap_or_default(), now_ns, request);
-    let on_node = (Table::NodeChunk, request.node.into());
-    let ids = records::seconds_between(view, on_node, (from, 0), FORGOTTEN_AT_ONCE)?;
+fn remove_holder(batch: &mut Batch, id: u64, mut chunk: Chunk, node: u32) {
+    chunk.replicas.retain(|holder| *holder != node);
+    classes::prune(&mut chunk);
+    chunk.pending_deletion.retain(|holder| *holder != node);
 
-    for &id in &ids {
-        let Some(mut chunk) = records::chunk(view, id)? else { continue };
-
-        // The wait for a chunk's writer begins with the purge, so it must not prevent the purge.
-        if purged.contains(&id) {
-            chunk = Chunk { live_bytes: 0, kept_bytes: 0, dead_since_ns: now_ns, session: 0, ..chunk };
-        }
-        if chunk.stripe.iter().flat_map(|stripe| &stripe.chunks).any(|part| purged.contains(part)) {
-            chunk = Chunk { stripe: None, dead_since_ns: now_ns, session: 0, ..chunk };
-        }
-
-        if let Some(detail) = conditions.objection(view, id, &chunk)? {
-            return Ok(DryRun::Refused(detail));
-        }
+    if chunk.replicas.is_empty() && !records::is_dead(&chunk) {
+        // Without an owner, it takes no commit: that would acknowledge bytes that are nowhere.
+        (chunk.is_given_up, chunk.session) = (true, 0);
     }
-    Ok(ids.last().map_or(DryRun::Passed, |last| DryRun::GoesOn(last + 1)))
+
+    batch.remove(Table::NodeChunk, &key::node_chunk(node, id));
+    batch.set_chunk(id, &chunk);
 }
 
-/// What decides whether a chunk can do without a dead datanode.
-struct Conditions<'a> {
+/// Decides for the chunks of one command whether they can do without a dead datanode.
+struct Step<'a> {
     request: &'a ForgetDatanode,
-    hold: Hold,
-    feature_level: u32,
-    now_ns: i64,
+    trash: Membership,
+    /// Number of extents that it has read.
+    extents: usize,
 }
 
-impl<'a> Conditions<'a> {
-    fn new(meta: &Meta, now_ns: i64, request: &'a ForgetDatanode) -> Conditions<'a> {
-        Conditions { request, hold: Hold::of(meta), feature_level: meta.feature_level, now_ns }
-    }
-
+impl Step<'_> {
     /// Returns why a chunk has to keep the datanode in its record, if it has to.
-    fn objection(&self, view: &dyn View, id: u64, chunk: &Chunk) -> Result<Option<String>, StoreError> {
+    fn objection(&mut self, batch: &mut Batch, id: u64, chunk: &Chunk) -> ApplyResult<Option<String>> {
         if chunk.state() == ChunkState::Open {
             return Ok(Some(format!("chunk {id} is still being written to it; try again in a minute")));
         }
-
-        let ForgetDatanode { node, doubtful, .. } = self.request;
-        if !chunk.replicas.iter().all(|holder| holder == node || doubtful.binary_search(holder).is_ok()) {
+        if self.has_sound_replica(chunk) {
             return Ok(None);
         }
 
-        let session = chunk.session;
-        let has_writer = self.feature_level >= LEVEL_0_3 && records::session(view, session)?.is_some();
+        let (node, session) = (&self.request.node, chunk.session);
+        let has_writer = batch.meta.feature_level >= LEVEL_0_3 && records::session(batch, session)?.is_some();
+        let is_expendable = !records::is_dead(chunk) && self.is_expendable(batch, id, chunk)?;
+
+        // A backup may name the files that are in the trash now.
+        let hold = Hold::of(&batch.meta);
+        let is_held =
+            hold.covers(id, chunk, batch.now) || (is_expendable && hold.names(id, batch.now, batch.now));
+
         let detail = if has_writer && chunk.length > 0 && records::is_dead(chunk) {
             format!(
                 "session {session} may still commit bytes of chunk {id}, which has no other good replica; try again in some minutes, or end the session"
             )
-        } else if self.hold.covers(id, chunk, self.now_ns) {
+        } else if is_held {
             format!(
                 "a backup of the metadata holds chunk {id}, which has no other good replica; try again when its files have left \
                  the trash and the hold has ended"
             )
-        } else if records::is_dead(chunk) {
+        } else if records::is_dead(chunk) || is_expendable {
             return Ok(None);
         } else if chunk.replicas.iter().any(|holder| holder != node) {
             format!(
@@ -153,5 +132,52 @@ impl<'a> Conditions<'a> {
             )
         };
         Ok(Some(detail))
+    }
+
+    fn has_sound_replica(&self, chunk: &Chunk) -> bool {
+        let ForgetDatanode { node, doubtful, .. } = self.request;
+        chunk.replicas.iter().any(|holder| holder != node && doubtful.binary_search(holder).is_err())
+    }
+
+    /// Whether a chunk is lost, and only the trash needs it, for itself or to restore another part of its stripe.
+    fn is_expendable(&mut self, batch: &mut Batch, id: u64, chunk: &Chunk) -> ApplyResult<bool> {
+        if batch.meta.feature_level < LEVEL_0_6 || self.request.lost.binary_search(&id).is_err() {
+            return Ok(false);
+        }
+
+        let parts = chunk.stripe.as_ref().map_or(std::slice::from_ref(&id), |stripe| &stripe.chunks);
+        for &part in parts {
+            let record = batch.chunk(part)?;
+            if !self.has_sound_replica(&record) && self.is_used_outside_of_trash(batch, part, &record)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a snapshot, or a file that is not in the trash, has bytes of a chunk. The leader's survey cannot decide that:
+    /// a file may have been restored since.
+    fn is_used_outside_of_trash(
+        &mut self,
+        batch: &mut Batch,
+        id: u64,
+        chunk: &Chunk,
+    ) -> Result<bool, StoreError> {
+        if chunk.kept_bytes > 0 {
+            return Ok(true);
+        }
+
+        let extents = live_pieces::references(batch, id, usize::MAX)?;
+        self.extents += extents.len();
+
+        let files = BTreeSet::from_iter(extents.iter().filter_map(|extent| Some(extent.file?.0)));
+        for file in files {
+            // A deleted file is freed in steps, and a snapshot may yet get its extents.
+            let Some(inode) = records::restorable_inode(batch, file)? else { return Ok(true) };
+            if !self.trash.has(batch, file, &inode)? || coverage::of_inode(batch, file, &inode, 0)? != 0 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

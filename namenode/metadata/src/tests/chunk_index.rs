@@ -5,7 +5,6 @@ use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::store::Meta;
 
 use super::*;
-use crate::forgetting::{DryRun, dry_run};
 use crate::store::Table;
 use crate::{chunk_index, records};
 
@@ -68,7 +67,7 @@ fn the_index_is_built_in_steps_while_chunks_change_on_both_sides_of_its_end() {
 #[test]
 fn a_datanode_is_forgotten_in_steps() {
     let mut cluster = TestCluster::with_many_chunks();
-    let forget = Op::ForgetDatanode(ForgetDatanode { node: 1, doubtful: vec![1], uid: None });
+    let forget = Op::ForgetDatanode(ForgetDatanode { node: 1, doubtful: vec![1], ..Default::default() });
     assert!(cluster.leader(forget.clone()).is_err(), "not below its level");
     cluster.upgrade(FEATURE_LEVEL);
     let mut steps = Vec::new();
@@ -90,7 +89,8 @@ fn the_last_holder_of_bytes_that_may_still_be_committed_is_not_forgotten() {
     cluster.upgrade(FEATURE_LEVEL);
     let chunk = cluster.allocate();
     cluster.run(Op::Seal(cairn_proto::fs::SealChunk { chunk, length: 7 })).unwrap();
-    let forget = Op::ForgetDatanode(ForgetDatanode { node: 1, doubtful: vec![1, 2, 3], uid: None });
+    let forget =
+        Op::ForgetDatanode(ForgetDatanode { node: 1, doubtful: vec![1, 2, 3], ..Default::default() });
     assert!(cluster.leader(forget.clone()).unwrap_err().to_string().contains("may still commit"));
     let end = cairn_proto::fs::ExpireSession { session: cluster.session, ..Default::default() };
     cluster.leader(Op::ExpireSession(end)).unwrap();
@@ -107,26 +107,12 @@ fn write_sealed_file(cluster: &mut TestCluster) -> u64 {
 }
 
 #[test]
-fn a_writer_that_still_runs_does_not_prevent_the_purge_for_a_forgotten_datanode() {
-    let mut cluster = TestCluster::new();
-    cluster.upgrade(FEATURE_LEVEL);
-    let chunk = write_sealed_file(&mut cluster);
-
-    let view = cluster.store.snapshot().unwrap();
-    let request = ForgetDatanode { node: 1, doubtful: vec![1, 2, 3], uid: None };
-    let check = |purged: &[u64]| dry_run(&*view, &request, &purged.iter().copied().collect(), 0, 1).unwrap();
-
-    assert!(matches!(check(&[]), DryRun::Refused(_)));
-    assert_eq!(check(&[chunk]), DryRun::GoesOn(chunk + 1));
-}
-
-#[test]
 fn a_refusal_to_forget_tells_doubtful_replicas_from_none() {
     let mut cluster = TestCluster::new();
     cluster.upgrade(FEATURE_LEVEL);
     write_sealed_file(&mut cluster);
     let mut forget = |node, doubtful| {
-        cluster.leader(Op::ForgetDatanode(ForgetDatanode { node, doubtful, uid: None })).map(drop)
+        cluster.leader(Op::ForgetDatanode(ForgetDatanode { node, doubtful, ..Default::default() })).map(drop)
     };
 
     assert!(forget(1, vec![1, 2, 3]).unwrap_err().to_string().contains("its other datanodes"));

@@ -209,3 +209,26 @@ fn other_datanodes_than_its_own_compute_a_chunk() {
     let others: Vec<_> = info.others.into_iter().map(|part| (part.chunk, part.holders)).collect();
     assert_eq!(others, [(one, vec![1]), (parity, vec![3])]);
 }
+
+#[test]
+fn lost_parity_is_given_up_only_if_no_file_outside_of_the_trash_may_need_it() {
+    use super::forgetting::{forget, turn_trash_on};
+
+    let mut cluster = TestCluster::coded();
+    let parts = [cluster.whole_file("d/a", 100), cluster.whole_file("d/b", 100), cluster.parity(100)];
+    cluster.form(parts).unwrap();
+    turn_trash_on(&mut cluster, FEATURE_LEVEL);
+
+    // The datanodes of `b` and of the parity are gone.
+    assert_eq!(forget(&mut cluster, 3, &[2, 3], &parts[1..]).unwrap_err().code, ErrorCode::NotPermitted);
+
+    cluster.discard("d/b").unwrap();
+    assert!(forget(&mut cluster, 3, &[2, 3], &parts[1..]).unwrap());
+    assert!(forget(&mut cluster, 2, &[2], &parts[1..]).unwrap());
+    assert_eq!(parts.map(|part| cluster.chunk(part).unwrap().is_given_up), [false, true, true]);
+    cluster.assert_sound();
+
+    let found = AddReplica { chunk: parts[2], node: 1, ..Default::default() };
+    cluster.leader(Op::AddReplica(found)).unwrap();
+    assert!(!cluster.chunk(parts[2]).unwrap().is_given_up);
+}

@@ -33,6 +33,20 @@ fn three_live_replicas_are_fine() {
 }
 
 #[test]
+fn a_chunk_is_beyond_repair_only_if_no_other_datanode_may_bring_it_back() {
+    let is_lost = |nodes: &Nodes| is_beyond_repair(&chunk(&[1, 2]), nodes, 1);
+    for other in [Live, Unknown, Suspect, Dead] {
+        assert!(!is_lost(&nodes(&[Dead, other])), "{other:?}");
+    }
+
+    for (other, expected) in [(Suspect, false), (Dead, true)] {
+        let mut nodes = nodes(&[Dead, other]);
+        nodes.get_mut(&2).unwrap().admin = AdminState::Decommissioning;
+        assert_eq!(is_lost(&nodes), expected, "{other:?}");
+    }
+}
+
+#[test]
 fn two_live_wait_for_dead_and_one_live_does_not() {
     let lack = |states: &[Liveness]| evaluate(&chunk(&[1, 2, 3]), &nodes(states)).lack;
     assert_eq!(lack(&[Live, Live, Suspect]), 0);

@@ -1,22 +1,23 @@
 //! Sets the administrative state of datanodes on an operator's request, and forgets those that are gone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cairn_metadata::forgetting::{self, DryRun};
+use cairn_metadata::forgetting::FORGOTTEN_AT_ONCE;
 use cairn_metadata::{records, settings};
 use cairn_planner::Node;
+use cairn_planner::chunk_health::is_beyond_repair;
+use cairn_planner::trash::Claim;
 use cairn_planner::what_if::{self, Absence, Objection, WhatIf, WritePolicy};
 use cairn_proto::control::{ForgetDatanodeRequest, SetDatanodeRequest};
 use cairn_proto::fs::{
     AdminState, DatanodeForgotten, ForgetDatanode, Liveness, SetDatanodeState, mutation, outcome,
 };
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_6};
 use cairn_proto::store::{Chunk, Meta};
 use cairn_proto::{Error, ErrorCode};
 
 use super::shared::{Shared, not_leading, unreadable};
-use super::trash;
 use crate::propose::own;
 use crate::replication::round::leader_state::LeaderState;
 use crate::replication::scans::reading::{self, Request};
@@ -105,38 +106,56 @@ pub async fn forget(
     request: &ForgetDatanodeRequest,
 ) -> Result<DatanodeForgotten, Error> {
     let ForgetDatanodeRequest { node, uid } = *request;
-    let doubtful = || shared.with(None, |leader, _| doubtful_with(leader, node)).ok_or_else(not_leading)?;
+    let doubtful = shared.with(None, |leader, _| doubtful_with(leader, node)).ok_or_else(not_leading)??;
+    let lost = lost_in_next_step(shared, node)?;
+    let mut command = ForgetDatanode { node, doubtful, uid, lost: Vec::new() };
 
-    // The trash gives up nothing for a request that is refused anyway. The datanodes may change while it does.
-    let trial = ForgetDatanode { node, doubtful: doubtful()?, uid };
-    let lost = shared.with(None, |leader, _| trash::lost_with(leader, node)).ok_or_else(not_leading)?;
-    if !lost.is_empty() {
-        check_after_purge(shared, &trial, &lost).await?;
-        trash::give_up(shared, &lost).await;
+    // The leader's copy lags by a round, and the upgrade may have been finalized just before.
+    let can_give_up = shared.read_stats()?.feature_level >= LEVEL_0_6;
+    if can_give_up {
+        command.lost = lost.keys().copied().collect();
     }
+    let is_held_up_by_trash = !can_give_up && lost.values().any(|claim| *claim == Claim::Trash);
 
-    let op = mutation::Op::ForgetDatanode(ForgetDatanode { node, doubtful: doubtful()?, uid });
-    match (shared.propose)(own(op)).await?.result {
+    match (shared.propose)(own(mutation::Op::ForgetDatanode(command))).await?.result {
         Some(outcome::Result::DatanodeForgotten(step)) => Ok(step),
-        Some(outcome::Result::Error(error)) => Err(error.into()),
+        Some(outcome::Result::Error(error)) => match Error::from(error) {
+            error if error.code == ErrorCode::NotPermitted && is_held_up_by_trash => Err(error.code.because(
+                "it has the last replica of files in the trash; run `cairn admin finalize-upgrade` first, or restore \
+                 what you need and run `cairn trash empty --all`",
+            )),
+            error => Err(error),
+        },
         _ => Err(ErrorCode::Io.because("unexpected outcome of forgetting a datanode")),
     }
 }
 
-/// Fails if a datanode could not be forgotten even after the trash has given up the chunks `purged`.
-async fn check_after_purge(
-    shared: &Arc<Shared>,
-    request: &ForgetDatanode,
-    purged: &BTreeSet<u64>,
-) -> Result<(), Error> {
-    let (mut from, now_ns) = (0, shared.clock.now_ns());
+/// Returns the next chunks of a dead datanode that are lost with it, each with its strongest user.
+fn lost_in_next_step(shared: &Arc<Shared>, node: u32) -> Result<BTreeMap<u64, Claim>, Error> {
+    let (mut lost, mut from, mut left) = (BTreeMap::new(), 0, FORGOTTEN_AT_ONCE);
     loop {
-        match shared.read(|view| forgetting::dry_run(view, request, purged, from, now_ns))? {
-            DryRun::Refused(detail) => return Err(ErrorCode::NotPermitted.because(detail)),
-            DryRun::GoesOn(next) => from = next,
-            DryRun::Passed => return Ok(()),
+        let (limit, sources) = (left.min(CHECKED_AT_ONCE), vec![Source::Node(node)]);
+        let slices = vec![Slice { purpose: Purpose::Audit, from, limit, sources }];
+        let read = reading::read(shared.store.as_ref(), &Request { slices, ..Request::default() });
+        let read = read.map_err(unreadable)?;
+        let (_, range) = &read.ranges[0];
+
+        let judged = shared.with(None, |LeaderState { replicas, .. }, _| {
+            for (id, record) in range.chunks(&read.records) {
+                if !replicas.uncommitted.contains(id, record)
+                    && let Some(view) = replicas.view(id, record, &read.records)
+                    && is_beyond_repair(&view, &replicas.registry.nodes, node)
+                {
+                    lost.insert(id, view.claim);
+                }
+            }
+        });
+        judged.ok_or_else(not_leading)?;
+
+        (from, left) = (range.next, left - range.ids.len());
+        if from == 0 || left == 0 {
+            return Ok(lost);
         }
-        tokio::task::yield_now().await;
     }
 }
 

@@ -1,22 +1,13 @@
 //! Connects the leader's work on the trash with the datanodes: what lacks room, and what keeps one of them from going.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
-
 use cairn_planner::repair_queue::{Problem, RepairQueue};
 use cairn_planner::trash::shortage::Wave;
 use cairn_planner::{Node, Nodes};
 use cairn_proto::fs::Liveness;
 
 use super::ReplicationManager;
-use super::shared::Shared;
 use crate::replication::datanodes::trash_space::TrashSpace;
 use crate::replication::round::leader_state::LeaderState;
-
-/// Interval and number of the checks whether the trash has given up the chunks of a datanode.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const POLLS: usize = 60;
 
 /// How much the cluster depends on the space of the trash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,44 +75,5 @@ fn note_what_cannot_leave(leader: &mut LeaderState, now_ms: u64) {
         if cannot_leave(problem, &replicas.registry.nodes) {
             space.reclaim.shortage.note_obstacle(id, &problem.chunk, now_ms);
         }
-    }
-}
-
-/// Returns the chunks of the trash that are lost with a dead datanode: neither a restore nor the return of another datanode
-/// could bring them back.
-pub(super) fn lost_with(leader: &LeaderState, node: u32) -> BTreeSet<u64> {
-    let nodes = &leader.replicas.registry.nodes;
-    let may_return = |id: u32| {
-        id != node && nodes.get(&id).is_some_and(|other| !other.is_present() && !other.is_leaving())
-    };
-
-    let is_lost = |Problem { chunk, actions }: &Problem| {
-        let can_be_restored = actions.restore && actions.obstacle.is_none();
-        // Lost parity is no problem of its own, so its stripe is found by the lost data.
-        let concerns_node =
-            chunk.replicas.contains(&node) || chunk.others.iter().any(|part| part.good == [node]);
-        concerns_node && actions.survivors == 0 && !can_be_restored && !chunk.holders().any(may_return)
-    };
-    quiet_problems(&leader.repair.queue).filter(|(_, problem)| is_lost(problem)).map(|(id, _)| id).collect()
-}
-
-/// Has the trash give up lost chunks, and waits a while for that.
-pub(super) async fn give_up(shared: &Arc<Shared>, lost: &BTreeSet<u64>) {
-    shared.with(None, |leader, now_ms| {
-        for &id in lost {
-            // A file may have been restored since the chunk was found.
-            if let Some(problem) = leader.repair.queue.get(id).filter(|problem| problem.actions.is_quiet) {
-                leader.space.reclaim.shortage.note_obstacle(id, &problem.chunk, now_ms);
-            }
-        }
-    });
-
-    for _ in 0..POLLS {
-        let is_left = shared
-            .with(None, |leader, _| lost.iter().any(|id| leader.space.reclaim.shortage.is_obstacle(*id)));
-        if is_left != Some(true) {
-            return;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
