@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use anyhow::Result;
 use cairn_cli::client::Client;
@@ -49,6 +50,8 @@ pub struct Options {
 const S3_DIRECTORIES: [&[u8]; 3] = [b"/.s3", b"/.s3/keys", b"/.s3/uploads"];
 /// Least number of names that cannot be the same here and there by chance.
 const MANY: usize = 3;
+/// Longest wait for the figures behind a warning.
+const SPACE_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the directory of this machine whose entries are exactly these paths: the shell has expanded a pattern that was
 /// meant for the cluster, such as `/*`. `entries` lists a local directory without hidden names.
@@ -89,10 +92,26 @@ pub async fn run(client: Client, args: Rm) -> Result<()> {
         ))
         .into());
     }
+
+    let mut uses_trash = false;
     for path in pattern::expand(&client, args.paths, args.options.force).await {
-        remove_one(&client, &args.options, &path).await?;
+        uses_trash |= remove_one(&client, &args.options, &path).await? == Fate::InTrash;
+    }
+    if uses_trash {
+        warn_if_too_full(&client).await;
     }
     Ok(())
+}
+
+/// Warns if the trash is about to give way. The removal has succeeded, so a query that fails is no error.
+pub async fn warn_if_too_full(client: &Client) {
+    let stats = tokio::time::timeout(SPACE_QUERY_TIMEOUT, client.cluster().fs_stats()).await;
+    if matches!(stats, Ok(Ok(stats)) if stats.trash_gives_way) {
+        client.report.note(
+            "the trash may not keep what was removed: the cluster is full, and the next writes take its space; \
+             if you still need it, run `cairn trash restore` now",
+        );
+    }
 }
 
 /// What has become of a path.

@@ -39,16 +39,22 @@ pub async fn rm(client: &Client, request: &Request) -> Result<()> {
         skip_trash: request.has("skipTrash"),
     };
     let is_missing = |error: &PathError| error.is(ErrorCode::NotFound) || error.is(ErrorCode::NotDirectory);
+    let mut uses_trash = false;
     for word in &request.arguments {
         let paths = cairn_transfer::pattern::names(client, &cluster_path(word)?, true).await;
         if options.force && paths.as_ref().is_err_and(is_missing) {
             continue;
         }
         for path in client.report.ok(paths).unwrap_or_default() {
-            if remove_one(client, &options, &path).await? == Fate::Deleted {
-                print_path("Deleted ", request, &path)?;
+            match remove_one(client, &options, &path).await? {
+                Fate::Deleted => print_path("Deleted ", request, &path)?,
+                Fate::InTrash => uses_trash = true,
+                Fate::Kept => {}
             }
         }
+    }
+    if uses_trash {
+        rm::warn_if_too_full(client).await;
     }
     Ok(())
 }

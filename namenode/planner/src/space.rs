@@ -144,16 +144,22 @@ impl Reclaimable {
         }
     }
 
-    /// Returns the free bytes of a datanode once its garbage is gone.
-    fn available(&self, id: u32, node: &Node) -> u64 {
+    /// Returns the free bytes of a datanode once its garbage is gone, of which `saved_bytes` take no space.
+    fn available(&self, id: u32, node: &Node, saved_bytes: u64) -> u64 {
         let forecast = self.forecasts.get(&id);
-        forecast.map_or(node.available, |forecast| forecast.available(node.available)).min(node.capacity)
+        let most = forecast.map_or(node.available, |forecast| forecast.available(node.available));
+        most.saturating_sub(saved_bytes).max(node.available).min(node.capacity)
     }
 
-    /// Returns the datanodes as they are once their garbage is gone.
+    /// Returns the datanodes as they are once their garbage is gone, if none of it is compressed.
     pub fn without(&self, nodes: &Nodes) -> Nodes {
+        self.without_compressed(nodes, |_| 0)
+    }
+
+    /// The same if the garbage has all the bytes that compression saves on each datanode.
+    pub fn without_compressed(&self, nodes: &Nodes, saved_bytes: impl Fn(u32) -> u64) -> Nodes {
         let later = |(id, node): (&u32, &Node)| {
-            let available = self.available(*id, node);
+            let available = self.available(*id, node, saved_bytes(*id));
             // The leader does not know which disk has the garbage.
             let freed = available.saturating_sub(node.available);
             let best_disk = node
@@ -261,7 +267,7 @@ pub fn usable(bytes: u64, node: &Node) -> u64 {
 /// is gone. A datanode that has more space than all others together cannot hold two replicas of a chunk.
 pub fn available_for_files(nodes: &Nodes, garbage: &Reclaimable, replicas: u32) -> u64 {
     let present = nodes.iter().filter(|(_, node)| has_space_for_files(node));
-    placeable(present.map(|(id, node)| usable(garbage.available(*id, node), node)).collect(), replicas)
+    placeable(present.map(|(id, node)| usable(garbage.available(*id, node, 0), node)).collect(), replicas)
 }
 
 /// Whether files with so many replicas have less room than the disks have in reserve, and less than their margin.

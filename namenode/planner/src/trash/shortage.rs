@@ -57,6 +57,12 @@ fn offering(nodes: &Nodes, class: StorageClass) -> impl Iterator<Item = (&u32, &
     nodes.iter().filter(move |(_, node)| node.takes_replicas() && node.capacity > 0 && has_class(node))
 }
 
+/// Whether a new chunk with so many replicas on a class needs a place that has little room.
+pub fn is_short(nodes: &Nodes, class: StorageClass, replicas: usize) -> bool {
+    let roomy = offering(nodes, class).filter(|(_, node)| lack(node, class, 0) == 0);
+    roomy.take(replicas).count() < offering(nodes, class).take(replicas).count()
+}
+
 /// Whether the trash has bytes in a place of a class that lacks room for a replica of this length.
 pub fn can_give_way(nodes: &Nodes, survey: &Survey, class: StorageClass, length: u64) -> bool {
     let freed = survey.freed(nodes);
@@ -88,8 +94,7 @@ impl Shortage {
         let slots = request.classes.slots(request.replicas);
         for class in BTreeSet::from_iter(slots.iter().copied().chain([StorageClass::NONE])) {
             let wanted = slots.iter().filter(|slot| class.is_none() || **slot == class).count();
-            let roomy = offering(nodes, class).filter(|(_, node)| lack(node, class, 0) == 0);
-            if roomy.take(wanted).count() == wanted {
+            if !is_short(nodes, class, wanted) {
                 continue;
             }
 

@@ -112,11 +112,11 @@ impl Survey {
         sums
     }
 
-    /// Adds the trash's bytes to the free space. `departed_bytes` have left the trash since the survey began. It is not known
-    /// where they were, so each place loses all of them.
-    pub fn add_to(&self, nodes: &mut Nodes, departed_bytes: u64) {
+    /// Adds the trash's bytes to the free space. `doubtful_bytes` returns how many of those on a datanode may free nothing. It is
+    /// not known on which class they are, so each place loses all of them.
+    pub fn add_to(&self, nodes: &mut Nodes, doubtful_bytes: impl Fn(u32) -> u64) {
         for (Place { node, class }, bytes) in self.freed(nodes) {
-            let bytes = bytes.saturating_sub(departed_bytes);
+            let bytes = bytes.saturating_sub(doubtful_bytes(node));
             let Some(node) = nodes.get_mut(&node) else { continue };
 
             if class == StorageClass::NONE {

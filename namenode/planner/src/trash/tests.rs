@@ -4,13 +4,14 @@ use cairn_proto::fs::Classes;
 use cairn_proto::ladder::FULL_BELOW;
 use cairn_proto::store::Chunk;
 
-use super::shortage::Shortage;
+use super::shortage::{Shortage, is_short};
 use super::survey::Survey;
 use super::tally::Counted;
 use super::*;
 use crate::Node;
 use crate::chunk_health::ChunkView;
 use crate::placement::PlacementRequest;
+use crate::space::{GarbageKind, Reclaimable};
 
 const GIB: u64 = 1 << 30;
 const NONE: StorageClass = StorageClass::NONE;
@@ -84,11 +85,38 @@ fn only_what_a_purge_would_free_counts_as_free() {
     let gains = |departed_bytes| {
         let mut nodes = Node::live(4);
         nodes.values_mut().for_each(|node| node.available = 0);
-        survey.add_to(&mut nodes, departed_bytes);
+        survey.add_to(&mut nodes, |_| departed_bytes);
         Vec::from_iter(nodes.values().map(|node| node.available))
     };
     assert_eq!(gains(0), [GIB / 2, 0, 0, 0]);
     assert_eq!(gains(GIB / 4), [GIB / 4, 0, 0, 0], "a restore may have taken bytes from any datanode");
+}
+
+#[test]
+fn what_compression_saves_on_a_datanode_does_not_count_as_free() {
+    let saved_bytes = |node: u32| [0, GIB / 4, 2 * GIB][node as usize - 1];
+    let available = |nodes: &Nodes| Vec::from_iter(nodes.values().map(|node| node.available));
+    let mut nodes = Node::live(3);
+    nodes.values_mut().for_each(|node| node.available = 5);
+
+    let mut garbage = Reclaimable::default();
+    garbage.count(GarbageKind::Dead, &[1, 2, 3], GIB);
+    garbage.end(GarbageKind::Dead);
+    garbage.forecast(&nodes, 0, |_| 0);
+    let expected = [5 + GIB, 5 + GIB / 4 * 3, 5];
+    assert_eq!(available(&garbage.without_compressed(&nodes, saved_bytes)), expected);
+
+    survey_of([chunk(&[1, 2, 3], GIB)]).add_to(&mut nodes, saved_bytes);
+    assert_eq!(available(&nodes), expected);
+}
+
+#[test]
+fn a_cluster_is_short_if_a_write_needs_a_full_datanode() {
+    let mut nodes = Node::live(3);
+    assert!(!is_short(&nodes, NONE, 4), "too few datanodes are no lack of space");
+
+    fill(&mut nodes, 1, NONE);
+    assert_eq!([2, 3, 4].map(|replicas| is_short(&nodes, NONE, replicas)), [false, true, true]);
 }
 
 #[test]

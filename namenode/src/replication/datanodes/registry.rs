@@ -394,8 +394,12 @@ impl DatanodeRegistry {
     /// Returns the bytes that compression saves on the datanodes that are not dead, as far as they have reported.
     pub fn saved_bytes(&self) -> u64 {
         let present = self.nodes.iter().filter(|(_, node)| node.liveness != Liveness::Dead);
-        let spaces = present.filter_map(|(id, _)| self.datanodes.get(id)?.space);
-        spaces.fold(0, |sum: u64, space| sum.saturating_add(space.saved_bytes))
+        present.map(|(id, _)| self.saved_bytes_on(*id)).fold(0, u64::saturating_add)
+    }
+
+    /// Returns those of one datanode.
+    pub fn saved_bytes_on(&self, node: u32) -> u64 {
+        self.datanodes.get(&node).and_then(|entry| entry.space).map_or(0, |space| space.saved_bytes)
     }
 
     /// Returns how many orders a datanode may have unanswered, if one with up to four disks may have `limit`.

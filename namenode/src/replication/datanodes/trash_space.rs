@@ -37,8 +37,10 @@ impl TrashSpace {
     }
 
     /// Adds the trash's bytes to the free space of datanodes, as far as they are sure to be there by these totals.
-    pub fn add_to(&self, nodes: &mut Nodes, stats: &FsStats) {
-        self.survey.add_to(nodes, self.departed_bytes + self.last_bytes.saturating_sub(size(stats)));
+    /// What has left the trash, and what compression saves on a datanode, may be among any of them.
+    pub fn add_to(&self, nodes: &mut Nodes, stats: &FsStats, saved_bytes: impl Fn(u32) -> u64) {
+        let departed_bytes = self.departed_bytes + self.last_bytes.saturating_sub(size(stats));
+        self.survey.add_to(nodes, |node| departed_bytes.saturating_add(saved_bytes(node)));
     }
 }
 

@@ -128,7 +128,7 @@ fn complete_stripe(replicas: &Replicas, chunk: &mut ChunkInfo) {
 
 fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
     let nodes = leader.replicas.registry.nodes_with_own_space();
-    let reclaimed = leader.space.reclaim.reclaimed(&nodes, &leader.replicas, stats);
+    let reclaimed = leader.space.reclaim.surely_reclaimed(&nodes, &leader.replicas, stats);
     stats.capacity = space::capacity_for_files(&nodes, stats.default_replication);
 
     let replicas = stats.default_replication;
@@ -136,6 +136,8 @@ fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
     stats.available = available(&reclaimed).min(stats.capacity);
     let free = available(&nodes);
     stats.garbage = stats.available.saturating_sub(free);
+    stats.trash_gives_way =
+        leader.space.reclaim.needs_the_trash(&leader.replicas.registry.nodes, replicas as usize);
     stats.used = leader.replicas.registry.used();
     stats.saved_bytes = leader.replicas.registry.saved_bytes();
     // Open chunks and compaction fill a part of what the capacity leaves out.

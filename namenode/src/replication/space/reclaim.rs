@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use cairn_planner::class_scarcity::ClassScarcity;
 use cairn_planner::placement::{self, PlacementRequest};
 use cairn_planner::space::{GarbageKind, Reclaimable, Scarcity};
-use cairn_planner::trash::shortage::{Shortage, Wave};
+use cairn_planner::trash::shortage::{self, Shortage, Wave};
 use cairn_planner::trash::survey::Survey;
 use cairn_planner::{Node, Nodes};
 use cairn_proto::fs::FsStats;
+use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
@@ -65,11 +66,25 @@ impl SpaceReclaim {
         self.shortage.next_wave(nodes, &self.garbage.without(nodes), survey, now_ms)
     }
 
-    /// Returns datanodes as they are once the garbage and the trash have given way. `stats` are the current totals.
+    /// Returns datanodes as they are at best once the garbage and the trash have given way. `stats` are the current totals.
+    /// A writer waits for that much.
     pub fn reclaimed(&self, nodes: &Nodes, replicas: &Replicas, stats: &FsStats) -> Nodes {
         let mut nodes = self.garbage.without(nodes);
-        replicas.trash.add_to(&mut nodes, stats);
+        replicas.trash.add_to(&mut nodes, stats, |_| 0);
         nodes
+    }
+
+    /// The same at worst, which is what may be promised: nobody knows which replicas a file system has compressed.
+    pub fn surely_reclaimed(&self, nodes: &Nodes, replicas: &Replicas, stats: &FsStats) -> Nodes {
+        let saved_bytes = |node| replicas.registry.saved_bytes_on(node);
+        let mut nodes = self.garbage.without_compressed(nodes, saved_bytes);
+        replicas.trash.add_to(&mut nodes, stats, saved_bytes);
+        nodes
+    }
+
+    /// Whether a write with so many replicas would take space from the trash, also after the garbage has gone.
+    pub fn needs_the_trash(&self, nodes: &Nodes, replicas: usize) -> bool {
+        shortage::is_short(&self.garbage.without(nodes), StorageClass::NONE, replicas)
     }
 }
 
