@@ -161,8 +161,6 @@ fn a_user_kills_datanodes_and_finds_the_files_and_the_way_back() {
         "--dead-after=3",
         "--chunk-size=1m",
         "--capacity=256m",
-        "--trash",
-        "1d",
     ]);
     let file = cluster.scratch("file");
     make_file(&file, 64 << 20, 1);

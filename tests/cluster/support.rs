@@ -71,10 +71,6 @@ impl Cluster {
         } else if !args.windows(2).any(|pair| pair == ["--namenodes", "1"]) {
             up.extend(["--election-timeout", ELECTION_TIMEOUT]);
         }
-        // Most tests expect `rm` to free space at once.
-        if !args.contains(&"--trash") {
-            up.extend(["--trash", "off"]);
-        }
         // Tests of a gateway add one (`hdfs::client::Gateway`, `s3::client::Gateway`).
         up.extend(["--no-hdfs", "--no-s3"]);
         cluster.cluster_verb(&up);

@@ -23,7 +23,7 @@ fn removed_files_are_restored_from_the_trash() {
     let (one, two) = (cluster.scratch("one"), cluster.scratch("two"));
     make_file(&one, 100_000, 1);
     make_file(&two, 50_000, 2);
-    assert_eq!(cluster.ok(&["trash", "keep"]), "off\n");
+    assert_eq!(cluster.ok(&["trash", "keep", "off"]), "off\n");
     cluster.ok(&["put", text(&one), "/f"]);
     cluster.ok(&["rm", "/f"]);
     assert!(items(&cluster).is_empty(), "off, it removes for good");
@@ -94,13 +94,35 @@ fn expired_trash_is_purged_after_a_leader_change() {
 }
 
 #[test]
+fn rm_warns_once_if_the_cluster_is_too_full_to_keep_what_it_removes() {
+    let cluster = Cluster::up(&["--datanodes", "1", "--capacity", "32M", "--chunk-size", "2M"]);
+    let warnings = |options: &[&str]| {
+        cluster.ok(&["touch", "/a", "/b"]);
+        let output = cluster.run(&[&["rm", "/a", "/b"][..], options].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).matches("the trash may not keep").count()
+    };
+    assert_eq!(warnings(&[]), 0);
+
+    // A write that fails gives space back, so ever shorter ones follow.
+    let (file, mut length) = (cluster.scratch("file"), 8 << 20);
+    cluster.wait_for("one warning for two paths", |_| {
+        make_file(&file, length, 1);
+        if !cluster.run(&["append", text(&file), "/filler"]).status.success() {
+            length = (length / 4).max(100_000);
+        }
+        warnings(&[]) == 1
+    });
+    assert_eq!(warnings(&["--skip-trash"]), 0);
+}
+
+#[test]
 fn items_of_programs_and_of_commands_give_way_to_a_write() {
     let shape =
         "--namenodes 1 --datanodes 1 --capacity 32M --chunk-size 2M --session-lease 3 --garbage-grace 3";
     let cluster = Cluster::up(&shape.split(' ').collect::<Vec<_>>());
     let file = cluster.scratch("file");
     make_file(&file, 20 << 20, 1);
-    cluster.ok(&["trash", "keep", "1d"]);
     cluster.ok(&["put", text(&file), "/old"]);
     let status: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"])).unwrap();
     let namenodes = serde_json::from_value(status["namenodes"].clone()).unwrap();

@@ -239,7 +239,7 @@ fn bad_calls_and_killed_controllers_leave_volumes_whole() {
     fs::create_dir(&tree).unwrap();
     (0..100).for_each(|number| fs::write(tree.join(number.to_string()), "x").unwrap());
     cluster.ok(&["put", text(&tree), "/volumes/a/data/tree"]);
-    cluster.ok(&["trash", "keep", "1d"]);
+    cluster.ok(&["trash", "empty"]);
     let request = copy_of(content_source::Kind::Volume, "a", claim("clone", MIB));
     let begin = |socket| {
         let (mut client, request) = (ControllerClient::new(driver.channel(socket)), request.clone());
@@ -268,7 +268,6 @@ fn bad_calls_and_killed_controllers_leave_volumes_whole() {
 #[test]
 fn a_volume_is_cloned_deleted_and_restored_as_a_whole() {
     let Some(driver) = Driver::up() else { return };
-    driver.cluster.ok(&["trash", "keep", "1d"]);
     let (_controller, _node, _mounts) =
         (driver.controller("controller"), driver.node(), driver.mounts("mounts"));
     let parameters =

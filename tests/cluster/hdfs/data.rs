@@ -265,7 +265,6 @@ fn scripts_leave_a_writer_alone_and_a_reader_outlives_the_name() {
 #[test]
 fn a_deleted_file_is_not_completed_also_if_the_trash_keeps_it() {
     let (cluster, gateway) = cluster_with_gateway();
-    cluster.ok(&["trash", "keep", "7d"]);
     let (mut rpc, data) = (gateway.connect("anna"), bytes(1000));
     let mut begin = |src: &str| {
         let mut file = Writing::create(&mut rpc, src, "one", CREATE).unwrap();

@@ -131,6 +131,7 @@ fn a_deleted_tree_is_gone_at_once_and_its_space_soon() {
     let Some((cluster, _gateway, mut client)) = start() else { return };
     let tree = cluster.scratch("tree");
     make_tree(&tree, 300, 1000, 7);
+    cluster.ok(&["trash", "keep", "off"]);
     cluster.ok(&["put", text(&tree), "/tree"]);
     assert_eq!(refused(delete(&mut client, "/tree", false)).0, "PathIsNotEmptyDirectoryException");
     assert!(delete(&mut client, "/tree", true).unwrap());

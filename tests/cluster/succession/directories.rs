@@ -37,7 +37,6 @@ fn a_listing_continues_after_its_last_name_or_fails() {
 fn a_mount_changes_nothing_while_its_directory_is_in_the_trash() {
     let Some(mounts) = Mounts::up() else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
-    cluster.ok(&["trash", "keep", "1d"]);
     cluster.ok(&["mkdir", "-p", "/teams/a"]);
     cluster.ok(&["mount", "--daemon", "--subdir", "/teams/a", text(point)]);
     let old = synced(&point.join("old"), "old");

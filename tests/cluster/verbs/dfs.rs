@@ -69,7 +69,8 @@ fn scripts_for_hdfs_dfs_get_what_they_expect() {
     assert_eq!(dfs(&["-truncate", "3", "/t/moved"]), (0, "Truncated /t/moved to length: 3\n".into()));
     assert_eq!(dfs(&["-rm", "/t/a"]), (1, "rm: `/t/a': Is a directory".into()));
     assert_eq!(dfs(&["-rmdir", "/t/a"]), (1, "rmdir: `/t/a': Directory is not empty".into()));
-    assert_eq!(dfs(&["-rm", "-r", "/t/nosuch", "/t/a"]), (1, "Deleted /t/a".into()));
+    assert_eq!(dfs(&["-rm", "/t/moved"]), silent);
+    assert_eq!(dfs(&["-rm", "-r", "-skipTrash", "/t/nosuch", "/t/a"]), (1, "Deleted /t/a".into()));
     assert_eq!(dfs(&["-rm", "-f", "/t/nosuch"]), silent);
     assert_eq!(dfs(&["-cat"]), (255, "-cat: Not enough arguments: expected 1 but got 0".into()));
     assert_eq!(dfs(&["-foo"]), (255, "-foo: Unknown command".into()));

@@ -101,7 +101,7 @@ fn a_command_that_would_destroy_its_source_or_guess_its_target_changes_nothing()
 
 #[test]
 fn the_reserved_directories_are_left_alone_unless_they_are_named() {
-    let cluster = Cluster::up(&[&SMALL[..], &["--trash", "1d"]].concat());
+    let cluster = Cluster::up(&SMALL);
     let ok = |line: &str| cluster.ok(&words(line));
     let local = cluster.scratch("local");
     fs::create_dir_all(local.join(".s3/keys")).unwrap();
@@ -145,7 +145,7 @@ fn the_reserved_directories_are_left_alone_unless_they_are_named() {
 #[test]
 fn files_that_were_written_into_the_trash_are_reported() {
     become_cluster_root();
-    let cluster = Cluster::up(&[&SMALL[..], &["--trash", "1d"]].concat());
+    let cluster = Cluster::up(&SMALL);
     let notes = |line: &str| String::from_utf8(cluster.run(&words(line)).stderr).unwrap();
     let local = cluster.scratch("f");
     fs::write(&local, "stray").unwrap();

@@ -128,8 +128,7 @@ fn random_expressions_do_what_they_do_in_find() {
     if !is_installed("find") {
         return;
     }
-    let cluster =
-        Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1", "--trash", "1d"]);
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
     // Both trees have the same path.
     let trees = cluster.scratch("trees");
     cluster.ok(&["mkdir", "-p", text(&trees)]);

@@ -26,8 +26,7 @@ fn random_trees_become_what_rsync_makes_of_them() {
     if !is_installed("rsync") {
         return;
     }
-    let cluster =
-        Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1", "--trash", "1d"]);
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
     let (mut lines, mut refused) = (0, 0);
     for seed in seeds(20) {
         let random = &mut StdRng::seed_from_u64(seed);

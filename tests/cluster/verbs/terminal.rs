@@ -34,7 +34,6 @@ fn names_do_not_reach_a_terminal_raw() {
     let (dir, file) = (format!("/{name}"), format!("/{name}/{name}"));
     let local = cluster.scratch("local");
     std::fs::write(&local, "x").unwrap();
-    cluster.ok(&["trash", "keep", "1d"]);
     cluster.ok(&["mkdir", &dir]);
     cluster.ok(&["put", text(&local), &file]);
     cluster.ok(&["put", text(&local), "/gone"]);
