@@ -157,6 +157,8 @@ fn a_datanode_is_forgotten_with_the_lost_files_of_the_trash_and_no_others() {
 
     let failure = cluster.fails(&["trash", "restore", "/project"]);
     assert!(failure.contains("/project/scratch/lost") && !failure.contains("thesis"), "{failure}");
+    let checked = cluster.run(&["fsck"]);
+    assert!(!checked.status.success() && String::from_utf8_lossy(&checked.stdout).contains("/scratch/lost"));
     cluster.ok(&["get", "/project/thesis", text(&back)]);
     assert!(std::fs::read(&back).unwrap() == std::fs::read(&file).unwrap());
     cluster.wait_for("the restored file is missing", |status| status["repair"]["missing"] == 1);

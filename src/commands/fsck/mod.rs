@@ -274,8 +274,12 @@ impl Check {
         let at = Location::from(&entry.attr).node()?;
         let (mut damage, mut offset) = (FileDamage::default(), 0);
         let mut worst = State::Fine;
+        let is_in_trash = entry.path.as_bytes().starts_with(b"/.trash/");
         loop {
-            let page = self.client.cluster().check_file(self.client.cred(), at.clone(), offset).await?;
+            let mut page = self.client.cluster().check_file(self.client.cred(), at.clone(), offset).await?;
+            // The leader's survey of the trash learns late of a restore.
+            page.chunks.iter_mut().for_each(|chunk| chunk.is_removed &= is_in_trash);
+
             let chunks: BTreeMap<u64, &fs::ChunkInfo> =
                 page.chunks.iter().map(|chunk| (chunk.chunk, chunk)).collect();
             let mut findings = self.findings.lock();
