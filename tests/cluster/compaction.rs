@@ -104,7 +104,7 @@ fn delete_most_files(cluster: &Cluster, tree: &Path, directories: Range<usize>) 
         .filter(|path| directories.contains(&(number(path) % 17)) && number(path) % 5 != 0)
         .collect();
     let names: Vec<String> = gone.iter().map(|path| format!("/tree/{}", path.display())).collect();
-    let mut args = vec!["rm"];
+    let mut args = vec!["rm", "--skip-trash"];
     args.extend(names.iter().map(String::as_str));
     cluster.ok(&args);
     gone.iter().for_each(|path| fs::remove_file(tree.join(path)).expect("removed"));

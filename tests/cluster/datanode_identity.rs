@@ -65,7 +65,7 @@ fn a_datanode_restored_from_a_backup_is_brought_up_to_date() {
     cluster.start("dn1");
     make_tree(&new, 30, 200_000, 3);
     cluster.ok(&["put", text(&new), "/new"]);
-    cluster.ok(&["rm", "-r", "/doomed"]);
+    cluster.ok(&["rm", "-r", "--skip-trash", "/doomed"]);
     cluster.wait_healed();
     cluster.kill("dn1");
     fs::remove_dir_all(&data).unwrap();

@@ -187,7 +187,7 @@ fn a_small_write_without_space_fails_and_the_old_content_stays() {
         }
         assert!(number < 39, "8 MB fit");
     }
-    small.cluster.ok(&["rm", "/0", "/1"]);
+    small.cluster.ok(&["rm", "--skip-trash", "/0", "/1"]);
     small.cluster.wait_for("space", |status| status["available"].as_u64() > Some(MIB as u64));
     // The space stays available while the garbage is purged, deleted and reported as free.
     small.cluster.wait_for("the deletion", |status| {

@@ -141,7 +141,7 @@ fn a_snapshot_stays_what_it_was() {
     // Space used only by the snapshot is freed.
     cluster.ok(&["snapshot", "rm", "/dir", "one"]);
     assert!(cluster.fails(&["ls", "/dir/.snapshot"]).contains("no such file"));
-    cluster.ok(&["rm", "-r", "/dir"]);
+    cluster.ok(&["rm", "-r", "--skip-trash", "/dir"]);
     wait_released(&cluster);
     assert!(cluster.ok(&["fsck"]).contains("HEALTHY"));
 }
