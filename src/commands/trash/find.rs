@@ -194,9 +194,8 @@ impl<'a> Finder<'a> {
 
     /// Returns whether the path is a pattern that matches anything.
     async fn by_pattern(&self, pattern: &ClusterPath, reach: Reach, found: &mut Found) -> Result<bool> {
-        let bytes = pattern.as_bytes();
-        let Some(wildcard) = bytes.iter().position(|byte| b"*?[{\\".contains(byte)) else { return Ok(false) };
-        let mut catalog = self.catalog(&ClusterPath::new(&bytes[..=wildcard]).parent()).await?;
+        let Some(top) = top_of_pattern(pattern) else { return Ok(false) };
+        let mut catalog = self.catalog(&top).await?;
 
         let matches = catalog.matches(|path| matches_path(pattern, &ClusterPath::new(path)), reach);
         for entry in &matches.selected {
@@ -231,4 +230,11 @@ impl<'a> Finder<'a> {
         };
         format!("not in the trash (`cairn trash ls`); {advice}")
     }
+}
+
+/// Returns the directory that has all matches of a pattern. `None`: the path has no wildcard.
+pub fn top_of_pattern(pattern: &ClusterPath) -> Option<ClusterPath> {
+    let bytes = pattern.as_bytes();
+    let wildcard = bytes.iter().position(|byte| b"*?[{\\".contains(byte))?;
+    Some(ClusterPath::new(&bytes[..=wildcard]).parent())
 }

@@ -1,9 +1,11 @@
 //! Names what a restore cannot return, and what it leaves in the trash.
 
+use std::borrow::Cow;
+
 use cairn_cli::exit::FailureLog;
 use cairn_cli::output;
 use cairn_cli::paths::ClusterPath;
-use cairn_cli::quoting::shell_escaped;
+use cairn_cli::quoting::{shell_escaped, shell_word};
 use cairn_engine::fs::GapCause;
 use cairn_metadata::trash::selection::{Entry, LeftOut, Loss, Matches, Obstacle, Selection};
 use cairn_proto::trash::OPT_OUT_XATTR;
@@ -51,6 +53,11 @@ impl Advice<'_> {
         }
 
         self.on_earlier_removals(selection);
+        if selection.may_lack_removals {
+            self.report.failed(format!(
+                "{path}: may be incomplete: other processes had removed files seconds before; if they belong to it, add them"
+            ));
+        }
         match selection.new_files.first() {
             Some(_) if selection.may_lack_new_files => self.on_new_files(&selection.new_files),
             Some(last) => self.report.note(format!(
@@ -122,14 +129,14 @@ impl Advice<'_> {
             None => String::new(),
             Some(to) if to.name() == path.name() => format!(" --to {}", word(&to.parent())),
             // `--to` would put it into that directory, not merge it.
-            Some(to) => format!(" --to {}", word(&beside(to))),
+            Some(to) => format!(" -p --to {}", word(&beside(to))),
         };
         format!("cairn trash restore --merge {flags} {}{place}", word(path))
     }
 
     fn command_apart(&self, path: &ClusterPath, number: u64) -> String {
         format!(
-            "cairn trash restore --item {number} {} --to {}",
+            "cairn trash restore --item {number} {} -p --to {}",
             word(path),
             word(&beside(self.to.unwrap_or(path)))
         )
@@ -161,7 +168,10 @@ impl Advice<'_> {
 }
 
 fn word(path: &ClusterPath) -> String {
-    shell_escaped(path.as_bytes()).into_owned()
+    match shell_escaped(path.as_bytes()) {
+        Cow::Borrowed(plain) => shell_word(plain).into_owned(),
+        Cow::Owned(quoted) => quoted,
+    }
 }
 
 /// Returns a path for an earlier state of a directory.

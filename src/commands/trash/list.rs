@@ -8,10 +8,11 @@ use cairn_cli::output::{self, Table};
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::fs::{TrashItem, TrashList};
 use cairn_metadata::trash::selection::Entry;
+use cairn_transfer::pattern::matches_path;
 use clap::Args;
 use serde_json::json;
 
-use super::find::{Finder, Paths};
+use super::find::{Finder, Paths, top_of_pattern};
 use super::{MS, contents};
 use crate::names::Names;
 
@@ -35,7 +36,7 @@ pub async fn list(client: Client, args: List) -> Result<()> {
     let finder = Finder::new(&client, items, Paths::AlsoOnMounts);
     let lines = match &args.path {
         Some(path) => lines_below(&client, &finder, path).await?,
-        None => finder.lines().await?,
+        None => finder.lines().await?.into_iter().map(Line::Own).collect(),
     };
     if args.json {
         return print_json(&lines, keep_ns);
@@ -63,55 +64,89 @@ pub async fn list(client: Client, args: List) -> Result<()> {
     Ok(())
 }
 
-/// Returns a line for each file and directory at or below a path, oldest first.
-async fn lines_below(client: &Client, finder: &Finder<'_>, argument: &OsStr) -> Result<Vec<Entry>> {
-    let mut lines = Vec::new();
-    for path in finder.meanings(argument).await? {
-        lines.extend(finder.catalog(&path).await?.listed(path.as_bytes()).into_iter().cloned());
+/// A line of the listing.
+enum Line {
+    /// Its number selects it.
+    Own(Entry),
+    /// It is a part of the item with its number.
+    InItem(Entry),
+}
 
-        for item in finder.items().iter().map(Entry::of_item).filter(|item| item.is_directory) {
-            let top = ClusterPath::new(&item.path);
-            let within = if path.contains(&top) { &top } else { &path };
-            lines.extend(contents::entries_of(client, &item, within).await);
+impl Line {
+    fn entry(&self) -> &Entry {
+        let (Line::Own(entry) | Line::InItem(entry)) = self;
+        entry
+    }
+}
+
+/// Returns a line for each file and directory at or below a path, or that matches it as a pattern, oldest first.
+async fn lines_below(client: &Client, finder: &Finder<'_>, argument: &OsStr) -> Result<Vec<Line>> {
+    for path in finder.meanings(argument).await? {
+        let mut lines = lines_at(client, finder, &path).await?;
+        if let Some(top) = top_of_pattern(&path).filter(|_| lines.is_empty()) {
+            lines = lines_at(client, finder, &top).await?;
+            lines.retain(|line| matches_path(&path, &ClusterPath::new(&line.entry().path)));
         }
+
         if !lines.is_empty() {
-            break;
+            return Ok(lines);
         }
     }
+    Ok(Vec::new())
+}
 
-    lines.sort_by_key(|line| line.time_ns);
+async fn lines_at(client: &Client, finder: &Finder<'_>, path: &ClusterPath) -> Result<Vec<Line>> {
+    let catalog = finder.catalog(path).await?;
+    let mut lines = Vec::from_iter(catalog.listed(path.as_bytes()).into_iter().cloned().map(Line::Own));
+
+    for item in finder.items().iter().map(Entry::of_item).filter(|item| item.is_directory) {
+        let top = ClusterPath::new(&item.path);
+        let within = if path.contains(&top) { &top } else { path };
+        lines.extend(contents::entries_of(client, &item, within).await.into_iter().map(Line::InItem));
+    }
+
+    lines.sort_by_key(|line| line.entry().time_ns);
     Ok(lines)
 }
 
-fn print_json(lines: &[Entry], keep_ns: i64) -> Result<()> {
+fn print_json(lines: &[Line], keep_ns: i64) -> Result<()> {
     // Scripts expect numbers in `items`.
     let mut items = Vec::new();
+    let mut parts = Vec::new();
     let mut removals = Vec::new();
     for line in lines {
-        let (objects, id) = match line.is_item() {
-            true => (&mut items, json!(line.number)),
-            false => (&mut removals, json!(line.released_id())),
+        let (objects, key, id) = match line {
+            Line::InItem(entry) => (&mut parts, "part_of", json!(entry.number)),
+            Line::Own(entry) if entry.is_item() => (&mut items, "item", json!(entry.number)),
+            Line::Own(entry) => (&mut removals, "item", json!(entry.released_id())),
         };
+
+        let entry = line.entry();
         let object = json!({
-            "item": id, "path": String::from_utf8_lossy(&line.path), "uid": line.uid,
-            "removed_ns": line.began_ns, "goes_ns": line.expires_ns(keep_ns), "names": line.names, "bytes": line.bytes,
-            "directory": line.is_directory, "incomplete": line.is_incomplete,
+            key: id, "path": String::from_utf8_lossy(&entry.path), "uid": entry.uid,
+            "removed_ns": entry.began_ns, "goes_ns": entry.expires_ns(keep_ns), "names": entry.names, "bytes": entry.bytes,
+            "directory": entry.is_directory, "incomplete": entry.is_incomplete,
         });
-        objects.push(output::with_bytes(object, "path", &line.path));
+        objects.push(output::with_bytes(object, "path", &entry.path));
     }
 
     output::print_json(
-        &json!({ "keep_seconds": keep_ns / (1000 * MS), "items": items, "removals": removals }),
+        &json!({ "keep_seconds": keep_ns / (1000 * MS), "items": items, "removals": removals, "parts": parts }),
     )
 }
 
-async fn print_table(client: &Client, lines: &[Entry], keep_ns: i64) -> Result<()> {
+async fn print_table(client: &Client, lines: &[Line], keep_ns: i64) -> Result<()> {
     let mut names = Names::load(client).await;
     let mut table = Table::new(&[">Item", "Removed", "Expires", "User", ">Names", ">Bytes", "Path"]);
     for line in lines {
+        let id = match line {
+            Line::Own(entry) => entry.id(),
+            Line::InItem(_) => "-".into(),
+        };
+        let line = line.entry();
         let mark = if line.is_incomplete { " (incomplete)" } else { "" };
         table.row(vec![
-            line.id(),
+            id,
             output::local_time(line.began_ns, false),
             line.expires_ns(keep_ns).map_or("-".into(), |time| output::local_time(time, false)),
             names.user(line.uid),

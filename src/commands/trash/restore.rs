@@ -1,12 +1,14 @@
 //! `cairn trash restore`: puts a selection back, and fails if anything is missing.
 
-use std::ffi::OsString;
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::exit::Usage;
 use cairn_cli::output;
-use cairn_cli::paths::ClusterPath;
+use cairn_cli::paths::{ClusterPath, mounted};
 use cairn_engine::fs::{RemovedCursor, RemovedNames, RemovedStep, RestoreFromTrash, RestoreRemoved};
 use cairn_engine::{Error, ErrorCode};
 use cairn_metadata::trash::selection::{Entry, Reach, Selection, Step};
@@ -26,7 +28,7 @@ pub struct Restore {
     items: Vec<OsString>,
     /// Restore to this path, or into this directory [default: the original path]
     #[arg(long, value_name = "PATH")]
-    to: Option<ClusterPath>,
+    to: Option<OsString>,
     /// Recreate missing parent directories
     #[arg(short, long)]
     parents: bool,
@@ -46,6 +48,10 @@ pub struct Restore {
 
 /// Restores items.
 pub async fn restore(client: Client, args: Restore) -> Result<()> {
+    let to = match &args.to {
+        Some(to) => Some(destination(&client, to).await?),
+        None => None,
+    };
     let mut finder = Finder::open(&client, Paths::AlsoOnMounts).await?;
     let reach = if args.include_new { Reach::EarlierAndNew } else { Reach::Earlier };
     let mut found = Found::default();
@@ -53,27 +59,53 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
         finder.find(argument, Scope { number: args.item, reach }, &mut found).await?;
     }
 
-    let into = match &args.to {
+    let into = match &to {
         Some(to) => client.is_directory(to).await?,
         None => false,
     };
-    if args.to.is_some() && !into && found.selections.len() > 1 {
+    if to.is_some() && !into && found.selections.len() > 1 {
         return Err(Usage("--to must be a directory when several items are restored".into()).into());
     }
 
     let feature_level = client.cluster().fs_stats().await?.feature_level;
-    for selection in &found.selections {
+    let mut taken = BTreeSet::new();
+    for mut selection in found.selections {
+        // The selection of an earlier argument may have reached back to this one.
+        let count = selection.entries.len();
+        selection.entries.retain(|entry| !taken.contains(&entry.released_id()));
+        if selection.entries.is_empty() && count > 0 {
+            continue;
+        }
+
         let from = ClusterPath::new(&selection.path);
-        let to = match &args.to {
-            Some(to) if into => Some(to.below(from.name().unwrap_or(b""))),
-            to => to.clone(),
-        };
-        Restoring { client: &client, args: &args, selection, from, to }.run(feature_level).await?;
+        let to = to.as_ref().map(|to| if into { to.below(from.name().unwrap_or(b"")) } else { to.clone() });
+        let restoring = Restoring { client: &client, args: &args, selection: &selection, from, to };
+        if restoring.run(feature_level).await? == Outcome::Taken {
+            taken.extend(selection.entries.iter().map(Entry::released_id));
+        }
     }
 
-    let advice = Advice { report: &client.report, to: args.to.as_ref() };
+    let advice = Advice { report: &client.report, to: to.as_ref() };
     found.patterns.iter().for_each(|(pattern, matches)| advice.on_pattern(pattern, matches));
     Ok(())
+}
+
+/// Returns the path of `--to`. It is one on a mount, unless the cluster has its directory.
+async fn destination(client: &Client, to: &OsStr) -> Result<ClusterPath> {
+    let Some(on_mount) = mounted::in_cluster(client, to).await else { return Ok(ClusterPath::named(to)?) };
+    let written = ClusterPath::new(to.as_bytes());
+    let is_in_cluster = to.as_bytes().starts_with(b"/")
+        && !written.parent().is_root()
+        && client.is_directory(&written.parent()).await?;
+    Ok(if is_in_cluster { written } else { on_mount })
+}
+
+/// What has become of a selection.
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    /// It is restored as far as it can be, or shown.
+    Taken,
+    Refused,
 }
 
 /// The restore of one selection.
@@ -101,23 +133,23 @@ impl Restoring<'_> {
         self.selection.entries.first().is_some_and(|top| top.is_item() && top.path == self.selection.path)
     }
 
-    async fn run(&self, feature_level: u32) -> Result<()> {
+    async fn run(&self, feature_level: u32) -> Result<Outcome> {
         let advice = Advice { report: &self.client.report, to: self.to.as_ref() };
         if self.selection.entries.is_empty() {
             advice.on_total_loss(self.selection);
-            return Ok(());
+            return Ok(Outcome::Refused);
         }
 
         if self.args.dry_run {
             self.show().await?;
         } else if !self.may_enter().await {
-            return Ok(());
+            return Ok(Outcome::Refused);
         } else if let Err(error) = self.put_back(feature_level).await {
             self.client.report.failed(refusal(self.aim(), error, self.args));
-            return Ok(());
+            return Ok(Outcome::Refused);
         }
         advice.on_selection(self.selection);
-        Ok(())
+        Ok(Outcome::Taken)
     }
 
     /// Prints the former paths of what would return.

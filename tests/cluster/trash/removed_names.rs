@@ -266,6 +266,13 @@ fn one_can_look_at_a_tree_that_several_commands_have_removed_and_restore_it() {
     let (_, command) = report.trim_end().split_once("to add them: cairn ").expect(&report);
     cluster.ok(&Vec::from_iter(command.split(' ')));
     assert_eq!(cluster.ok(&["cat", "/d/earlier"]), "x\n");
+
+    // A part of an item has no number, which would purge all of it.
+    cluster.ok(&["rm", "-r", "/d/sub"]);
+    assert!(cluster.ok(&["trash", "ls", "/d/*/b"]).lines().nth(1).unwrap().trim_start().starts_with("- "));
+    shell(&point, "rm -r d");
+    cluster.ok(&["trash", "restore", "/d", "/d/a", "--to", &on_mount("")]);
+    shell(&point, "cat d/a d/earlier; test ! -e a");
 }
 
 /// Removes a tree with the log of another database while it writes to its own.

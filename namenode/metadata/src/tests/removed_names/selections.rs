@@ -76,6 +76,43 @@ fn a_removal_that_cannot_join_is_noted_and_selected_by_its_number() {
 }
 
 #[test]
+fn a_command_with_a_process_for_each_file_is_undone_despite_a_writer() {
+    let cluster = &mut with_old(&["d/", "d/a", "d/log", "d/z"]);
+    remove_as(cluster, 1, &["d/a"]);
+    let (log, chunk) = (cluster.stat("d/log").unwrap().inode, cluster.allocate());
+    cluster.commit(log, vec![extent(10, chunk, 0, 1)]).unwrap();
+    remove_as(cluster, 2, &["d/log"]);
+    remove_as(cluster, 3, &["d/z"]);
+    assert_eq!(selected(cluster, "/d"), ["/d/a", "/d/log", "/d/z"]);
+
+    // A file that was created meanwhile never stood with them, and that is no success.
+    make(cluster, &["d/later"]);
+    remove_as(cluster, 4, &["d/later"]);
+    let selection = select(cluster, "/d").unwrap();
+    assert_eq!((paths(&selection.entries), selection.may_lack_removals), (vec!["/d/later".into()], true));
+}
+
+#[test]
+fn an_mtime_in_the_future_is_no_write() {
+    let cluster = &mut with_old(&["d/", "d/a", "d/b"]);
+    cluster
+        .run(Op::SetAttr(fs::SetAttr { at: at("d/b"), mtime_ns: Some(i64::MAX), ..Default::default() }))
+        .unwrap();
+    remove_as(cluster, 1, &["d/a"]);
+    remove_as(cluster, 2, &["d/", "d/b"]);
+    assert_eq!(selected(cluster, "/d"), ["/d", "/d/a", "/d/b"]);
+}
+
+#[test]
+fn a_directory_gets_no_files_of_the_one_that_it_was_renamed_over() {
+    let cluster = &mut with_old(&["d/", "d/current/", "d/current/old", "d/next/", "d/next/new"]);
+    remove_as(cluster, 1, &["d/current/", "d/current/old"]);
+    cluster.rename("d/next", "d/current", fs::RenameMode::Replace).unwrap();
+    discard(cluster, "d");
+    assert_eq!(selected(cluster, "/d"), ["/d"]);
+}
+
+#[test]
 fn a_new_file_returns_if_it_existed_at_the_moment() {
     let cluster = &mut with_old(&["d/", "d/a", "d/z"]);
     make(cluster, &["d/before", "d/between"]);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_proto::fs::{FileKind, GapCause, Removal, RemovedEntry, RemovedState, TrashItem};
 
+use super::DELAY_NS;
 use crate::trash::REACH_NS;
 
 /// Precedes the number of removed names in JSON, and wherever an item may have the same number.
@@ -156,7 +157,7 @@ impl Entry {
         }
     }
 
-    /// Returns the entry of a name, or of a sum. A sum tells no times, so its files count as written until their removal.
+    /// Returns the entry of a name, or of a sum. A sum tells no times, so its files count as old, and as written until their removal.
     pub fn of_part(part: &Removal) -> Entry {
         let sum = Entry {
             stored: Stored::Names { first: part.first, remover: part.remover },
@@ -175,7 +176,7 @@ impl Entry {
             is_new: part.is_young,
             is_young: part.is_young,
             is_in_tree: false,
-            created_ns: if part.files > 0 { part.first_ns } else { i64::MIN },
+            created_ns: i64::MIN,
             changed_ns: (part.files > 0).then_some(part.last_ns),
             parent_mtime_ns: None,
             directory_mtime_ns: None,
@@ -195,6 +196,9 @@ impl Entry {
     fn with_details(self, name: &RemovedEntry) -> Entry {
         let is_directory = name.kind() == FileKind::Directory;
         let has_times_of_files = !is_directory || self.has_content;
+
+        // An mtime in the future was set by a program, and tells of no write.
+        let written_ns = Some(name.mtime_ns).filter(|mtime_ns| *mtime_ns <= self.time_ns + DELAY_NS);
         Entry {
             path: [&self.path[..], &name.rest[..]].concat().into(),
             is_directory,
@@ -203,7 +207,7 @@ impl Entry {
             is_new: name.is_new,
             is_in_tree: !name.rest.is_empty(),
             created_ns: name.created_ns,
-            changed_ns: has_times_of_files.then_some(name.created_ns.max(name.mtime_ns)),
+            changed_ns: has_times_of_files.then_some(name.created_ns.max(written_ns.unwrap_or(i64::MIN))),
             parent_mtime_ns: Some(name.parent_mtime_ns),
             directory_mtime_ns: is_directory.then_some(name.mtime_ns),
             taken: Taken {

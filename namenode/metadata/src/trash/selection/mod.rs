@@ -23,6 +23,9 @@ pub use self::pattern::Matches;
 use super::{level_13, sums};
 use crate::namespace::system_dirs::is_in;
 
+/// A file must be this much older than a removal to have surely been there: a mount may send the removal so much later.
+const DELAY_NS: i64 = 1_000_000_000;
+
 /// What the trash has at and below a path, as far as one user may see it.
 #[derive(Debug, Default)]
 pub struct Catalog {
@@ -61,6 +64,8 @@ pub struct Selection {
     pub losses: Vec<Loss>,
     /// The earlier removals that cannot join, newest first.
     pub left_out: Vec<LeftOut>,
+    /// Whether one command may have made such a removal, and those of the entries.
+    pub may_lack_removals: bool,
     /// The new files that other processes had removed just before, newest first. They may be temporary ones.
     pub new_files: Vec<Entry>,
     /// Whether one series of commands may have removed them together with the entries.

@@ -6,42 +6,49 @@ use cairn_proto::fs::RemovedState;
 use cairn_proto::sort::SharedSort;
 
 use super::removal::{Removal, Tree, removals};
-use super::{Catalog, Entry, LeftOut, Obstacle, Reach, Selection, losses};
+use super::{Catalog, DELAY_NS, Entry, LeftOut, Obstacle, Reach, Selection, losses};
 use crate::trash::{REACH_NS, max_pause_ns};
 
-/// A file must be this much older than a removal to have surely been there: a mount may send the removal so much later.
-const DELAY_NS: i64 = 1_000_000_000;
+/// The longest pause between the processes of one command, such as `find -exec rm`.
+const SERIES_PAUSE_NS: i64 = 2_000_000_000;
 /// The unit in which times of creation are stored.
 const MILLISECOND_NS: i64 = 1_000_000;
 
 impl Catalog {
     /// Returns what a path selects. It begins with the removal that has taken the entry `number`, or else with the last one.
     pub fn select(&self, path: &[u8], number: Option<u64>, reach: Reach) -> Option<Selection> {
+        let selection = self.choose(path, number, reach);
+        if reach != Reach::Purge {
+            return selection;
+        }
+
+        let is_hidden = |entry: &&Entry| {
+            !entry.is_there() || (entry.state == RemovedState::Journal && entry.path != path)
+        };
+        let hidden = Vec::from_iter(self.all_below(path).into_iter().filter(is_hidden).cloned());
+        let selection = selection.or_else(|| (!hidden.is_empty()).then(|| Selection::of(path, [])))?;
+        Some(Selection { tombstones: hidden, ..selection })
+    }
+
+    fn choose(&self, path: &[u8], number: Option<u64>, reach: Reach) -> Option<Selection> {
         let entries = self.below(path);
         let mut removals = removals(&entries);
-        let first = match number {
+        let mut first = match number {
             Some(number) => take_up_to(&mut removals, path, number)?,
             None => removals.remove(last_of(&removals, path)?),
         };
 
-        let mut choice = Choice::new(&first);
         let is_file = first.last().path == path && !first.last().is_directory;
         if is_file {
-            choice = Choice::new(&Removal { entries: vec![first.last()] });
-        } else if reach != Reach::Alone {
+            first.entries.truncate(1);
+        }
+        let mut choice = Choice::new(&first, path);
+        if !is_file && reach != Reach::Alone {
             choice.extend(&removals, reach);
         }
 
-        let mut selection = choice.finish(path);
-        selection.may_lack_new_files &= !first.took(path);
-        selection.losses = losses::find(&selection, &entries, &self.horizon);
-        if reach == Reach::Purge {
-            let is_hidden = |entry: &&Entry| {
-                !entry.is_there() || (entry.state == RemovedState::Journal && entry.path != path)
-            };
-            selection.tombstones = self.all_below(path).into_iter().filter(is_hidden).cloned().collect();
-        }
-        Some(selection)
+        let selection = choice.finish(path);
+        Some(Selection { losses: losses::find(&selection, &entries, &self.horizon), ..selection })
     }
 }
 
@@ -54,6 +61,14 @@ fn take_up_to<'a>(removals: &mut Vec<Removal<'a>>, path: &[u8], number: u64) -> 
     let index = removals.iter().position(|removal| removal.entries.iter().any(|entry| entry.rank == rank))?;
     let mut removal = removals.remove(index);
     removal.entries.retain(|entry| entry.rank <= rank);
+
+    // A program such as `git checkout` has taken and released lock files meanwhile.
+    if !removal.took(path) && removal.entries.iter().any(|entry| !entry.is_new) {
+        let since_ns = removal.began_ns() - DELAY_NS;
+        removal.entries.retain(|entry| {
+            !(entry.is_new && entry.is_blank() && entry.created_ns > since_ns) || entry.is_directory
+        });
+    }
     Some(removal)
 }
 
@@ -80,12 +95,16 @@ struct Choice<'a> {
     begin: &'a Entry,
     /// When a file of these was last created or written.
     changed_ns: i64,
+    /// When one was last created.
+    created_ns: i64,
+    /// The first removal has not taken the path itself, so it may be the last process of a command that empties a directory.
+    may_be_series: bool,
     left_out: Vec<LeftOut>,
     new_files: Vec<&'a Entry>,
 }
 
 impl<'a> Choice<'a> {
-    fn new(first: &Removal<'a>) -> Choice<'a> {
+    fn new(first: &Removal<'a>, path: &[u8]) -> Choice<'a> {
         let end = first.last();
         let mut choice = Choice {
             chosen: Vec::new(),
@@ -93,6 +112,8 @@ impl<'a> Choice<'a> {
             end,
             begin: end,
             changed_ns: i64::MIN,
+            created_ns: i64::MIN,
+            may_be_series: !first.took(path),
             left_out: Vec::new(),
             new_files: Vec::new(),
         };
@@ -110,7 +131,11 @@ impl<'a> Choice<'a> {
 
         self.tree.add(entry);
         self.chosen.push(entry);
-        self.changed_ns = self.changed_ns.max(entry.changed_ns.unwrap_or(i64::MIN));
+        if let Some(changed_ns) = entry.changed_ns {
+            self.changed_ns = self.changed_ns.max(changed_ns);
+            self.created_ns =
+                self.created_ns.max(if entry.is_item() { changed_ns } else { entry.created_ns });
+        }
         if entry.rank < self.begin.rank {
             self.begin = entry;
         }
@@ -200,9 +225,13 @@ impl<'a> Choice<'a> {
         let moment_ns = self.moment_ns().min(removal.began_ns());
         let is_later = |entry: &&Entry| !entry.is_directory && entry.created_ns > moment_ns;
 
+        // One command may start a process for each file, while a logger still writes to one of them.
+        let is_series = self.may_be_series && self.moment_ns() - removal.last().time_ns <= SERIES_PAUSE_NS;
+        let changed_ns = if is_series { self.created_ns } else { self.changed_ns };
+
         if taken.iter().any(|entry| !entry.is_placeholder() && self.tree.rival_of(entry).is_some()) {
             Some(Obstacle::SamePath)
-        } else if self.changed_ns > removal.began_ns() - DELAY_NS || taken.iter().any(is_later) {
+        } else if changed_ns > removal.began_ns() - DELAY_NS || taken.iter().any(is_later) {
             Some(Obstacle::LaterChange)
         } else {
             None
@@ -229,10 +258,13 @@ impl<'a> Choice<'a> {
         let chosen = Selection::of(path, self.chosen.iter().copied().filter(|entry| !is_replaced(entry)));
 
         self.new_files.shared_sort_by_key(|entry| Reverse(entry.rank));
-        let is_adjacent = |entry: &&Entry| chosen.moment_ns - entry.time_ns <= max_pause_ns(0);
+        let is_adjacent = |time_ns: i64| self.may_be_series && chosen.moment_ns - time_ns <= max_pause_ns(0);
+        let is_cut_off =
+            |removal: &LeftOut| removal.obstacle == Obstacle::LaterChange && is_adjacent(removal.time_ns);
         Selection {
+            may_lack_removals: self.left_out.iter().any(is_cut_off),
+            may_lack_new_files: self.new_files.iter().any(|entry| is_adjacent(entry.time_ns)),
             left_out: self.left_out,
-            may_lack_new_files: self.new_files.iter().any(is_adjacent),
             new_files: self.new_files.into_iter().cloned().collect(),
             ..chosen
         }
