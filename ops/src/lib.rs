@@ -4,7 +4,7 @@
 //! metrics for hot paths, and writes them for Prometheus; [`trace`] exports spans to a trace collector.
 //! [`summary`] is what every view of a cluster prints: its [`health`], with a [`health_code`] for each reason,
 //! a [`warning`] for each failure, the progress of [`repair`], and the [`names`] of its nodes. [`status`] is the
-//! whole status as JSON, and [`upgrade`] says how far an upgrade is.
+//! whole status as JSON, and [`upgrade`] says how far an upgrade is. A [`notice`] tells what does not change the health.
 
 pub mod backups;
 pub mod certificates;
@@ -19,6 +19,7 @@ pub mod http;
 mod listener;
 pub mod metrics;
 pub mod names;
+pub mod notice;
 mod remedy;
 pub mod repair;
 pub mod status;

@@ -135,5 +135,6 @@ fn scrub_json(scrub: &fs::ScrubInfo) -> Value {
         "enabled": scrub.enabled, "verified": scrub.verified, "left": scrub.left,
         "pass_began_ns": scrub.pass_began_ns, "full_pass_ns": scrub.full_pass_ns,
         "next_pass_ns": scrub.next_pass_ns, "found": scrub.found, "mended": scrub.mended,
+        "found_ns": scrub.found_ns,
     })
 }

@@ -82,6 +82,7 @@ impl Scrubber {
             store
                 .reports()
                 .restore(newest.found, newest.mended, &newest.bad, |chunk| store.find(chunk).is_ok());
+            store.reports().restore_found_ns(newest.found_ns);
         }
         // Earlier versions keep one file, with a position that holds for all directories.
         let common = Progress::inherited(saved.iter().flatten().next());
@@ -138,7 +139,8 @@ impl Scrubber {
         let working = self.workers.iter().filter(|worker| worker.dir.is_usable());
         let locked: Vec<_> = working.map(|worker| worker.progress.lock()).collect();
         let all: Vec<&Progress> = locked.iter().map(|progress| &**progress).collect();
-        ScrubInfo { found, mended, ..progress::summary(&all, self.period) }
+        let found_ns = self.store.reports().found_ns();
+        ScrubInfo { found, mended, found_ns, ..progress::summary(&all, self.period) }
     }
 
     /// Stops the scrubber and saves its progress.
@@ -272,6 +274,7 @@ impl Worker {
         let progress = {
             let mut progress = self.progress.lock();
             (progress.found, progress.mended) = reports.counts();
+            progress.found_ns = reports.found_ns();
             progress.bad = reports.all_bad();
             progress.clone()
         };

@@ -31,8 +31,11 @@ pub struct Progress {
     pub verified: u64,
     /// Number of replicas when the pass began.
     pub total: u64,
-    /// Bad replicas found so far. This and the next two are the whole datanode's.
+    /// Bad replicas found so far. This and the next three are the whole datanode's.
     pub found: u64,
+    /// When the last one was found; 0: not known.
+    #[serde(default)]
+    pub found_ns: i64,
     /// Bad replicas that were replaced or deleted.
     pub mended: u64,
     /// Replicas that are still bad, with the reason.

@@ -158,6 +158,8 @@ fn scrubbing_goes_on_where_it_stopped_and_remembers_what_it_found() {
     scrubber.request(&[5, 6]);
     wait("the damage found", || scrubber.info().found == 1);
     assert!(store.reports().is_bad(5));
+    let found_ns = scrubber.info().found_ns;
+    assert_ne!(found_ns, first.found_ns);
     drop((scrubber, store));
 
     let store = Arc::new(open(&[dir.path()], None).unwrap());
@@ -166,6 +168,7 @@ fn scrubbing_goes_on_where_it_stopped_and_remembers_what_it_found() {
     assert!(store.reports().is_bad(5), "but what was known stays known");
     let again = scrubber.info();
     assert_eq!((again.found, again.mended, again.full_pass_ns), (1, 0, first.full_pass_ns));
+    assert_eq!(again.found_ns, found_ns);
     store.delete(5).unwrap();
     assert_eq!(scrubber.info().mended, 1);
     scrubber.request(&[]);

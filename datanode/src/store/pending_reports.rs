@@ -1,8 +1,9 @@
 //! Findings of the store that wait to be reported to the namenode.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use cairn_host::clock::{Clock, RealClock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -26,6 +27,7 @@ pub struct PendingReports {
     notify: Notify,
     found: AtomicU64,
     mended: AtomicU64,
+    found_ns: AtomicI64,
 }
 
 impl PendingReports {
@@ -40,6 +42,7 @@ impl PendingReports {
         if self.known_bad.lock().insert(chunk, reason.to_owned()).is_some() {
             return;
         }
+        self.found_ns.store(RealClock.now_ns(), Ordering::Relaxed);
         self.found.fetch_add(1, Ordering::Relaxed);
         tracing::warn!(chunk, reason, "bad replica reported");
         self.pending.lock().bad.insert(chunk, reason.to_owned());
@@ -94,6 +97,16 @@ impl PendingReports {
     /// Returns the number of bad replicas found, and how many of them were deleted or replaced.
     pub fn counts(&self) -> (u64, u64) {
         (self.found.load(Ordering::Relaxed), self.mended.load(Ordering::Relaxed))
+    }
+
+    /// Returns when the last bad replica was found; 0 if that is not known.
+    pub fn found_ns(&self) -> i64 {
+        self.found_ns.load(Ordering::Relaxed)
+    }
+
+    /// Adds the time of the last finding that an earlier run saved.
+    pub fn restore_found_ns(&self, found_ns: i64) {
+        self.found_ns.fetch_max(found_ns, Ordering::Relaxed);
     }
 
     /// Whether the replica is known to be bad.
