@@ -111,6 +111,17 @@ pub enum Command {
     ///
     /// Exit code: 0 no problems, 1 warnings, 2 failures.
     Doctor(WithConnection<cairn_doctor::Doctor>),
+    /// Run a script that tells you when a problem lasts, and when it is over
+    ///
+    /// A timer runs this check every minute. It reports a problem that it has seen five times, reminds you daily, and gives
+    /// the all-clear after 30 checks without any problem. If nothing is left to send, it runs SCRIPT.alive, if that exists.
+    ///
+    /// To get mail, link /usr/lib/cairn/notify/mail as /etc/cairn/notify/mail, write your address into
+    /// /etc/cairn/notify/mail.conf, try it with --test, and run `systemctl enable --now cairn-notify@mail.timer`.
+    /// Scripts for ntfy, Slack and Healthchecks are beside the one for mail.
+    ///
+    /// Exit code: 0 whatever the cluster's health; 1 if the check or a script has failed.
+    Notify(WithConnection<commands::notify::Notify>),
     /// Show the event log: node failures, leader changes and repairs
     Events(WithConnection<commands::events::Events>),
     /// List or end client sessions, with their open files and locks

@@ -149,6 +149,7 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Fsck(on) => own!("fsck", on, commands::fsck::run, QUIET),
         Command::Status(on) => own!("status", on, commands::status::run, QUIET),
         Command::Doctor(on) => own!("doctor", on, cairn_doctor::run, QUIET),
+        Command::Notify(on) => own!("notify", on, commands::notify::run, QUIET),
         Command::Top(on) => own!("top", on, top::run, QUIET),
         Command::Dashboard(on) => own!("dashboard", on, commands::dashboard::run, QUIET),
         Command::Events(on) => verb!("events", on, commands::events::run),

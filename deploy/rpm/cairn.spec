@@ -15,7 +15,7 @@ Requires(pre): /usr/sbin/useradd
 Requires(post): coreutils, grep
 Requires(preun): coreutils, findutils, grep, util-linux
 Recommends: fuse3
-Suggests: chrony, nfs-ganesha-vfs, restic, samba
+Suggests: chrony, curl, jq, nfs-ganesha-vfs, restic, samba
 
 %description
 CairnFS keeps files in large chunks on several machines, and repairs itself

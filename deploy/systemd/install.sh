@@ -9,6 +9,7 @@ ln -sf ../cairn-shutdown-delay.service ../cairn-lost-writes.service "$usr/lib/sy
 ln -sf ../cairn-shutdown.service "$usr/lib/systemd/system/shutdown.target.wants"
 install -D -t "$usr/lib/systemd/system-generators" cairn-generator
 install -D -t "$usr/lib/cairn" mount-retry restic-backup
+install -D -t "$usr/lib/cairn/notify" ../notify/*
 install -m 644 mount.conf "$usr/lib/cairn"
 install -d -m 1777 "${usr%/usr}/var/lib/cairn-lost-writes"
 mkdir -p "$usr/sbin"

@@ -25,6 +25,7 @@ pub mod mirror;
 pub mod mkdir;
 pub mod mv;
 pub mod node;
+pub mod notify;
 pub mod policy;
 pub mod quota;
 pub mod report;

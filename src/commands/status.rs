@@ -20,7 +20,7 @@ use super::status_text;
 /// Minimum time between two requests of `--watch`: shorter ones would keep the leader from other work.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of a request.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `cairn status`.
 #[derive(Args)]

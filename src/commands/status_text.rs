@@ -1,9 +1,11 @@
 //! Renders the status of a cluster as text.
 
 use cairn_cli::output::{self, Table};
+use cairn_cli::times::now_ns;
 use cairn_engine::fs::{self, Liveness};
 use cairn_ops::classes;
 use cairn_ops::health::{namenode_failures_tolerated, replaced, under_replicated, was_dead};
+use cairn_ops::notice::Notice;
 use cairn_ops::repair::Repair;
 use cairn_ops::summary::{Problem, Summary};
 use cairn_ops::upgrade::{Upgrade, namenode_version};
@@ -38,12 +40,22 @@ fn reason_lines(reason: &Problem, indent: &str) -> String {
     text
 }
 
+/// Renders the headline of a printable status, and its notices.
+pub fn warnings(status: &fs::ClusterStatus, summary: &Summary, notices: &[Notice]) -> String {
+    let cluster_id = status.fs.as_ref().map_or("", |fs| fs.cluster_id.as_str());
+    let mut text = headline(&format!("cluster {cluster_id}"), summary);
+    for notice in notices {
+        text += &format!("  notice: {} ({})\n", notice.text, notice.code);
+    }
+    text
+}
+
 /// Renders the whole status.
 pub fn render(status: &fs::ClusterStatus) -> String {
     let status = &printable(status);
     let summary = &Summary::of(status);
     let fs = status.fs.clone().unwrap_or_default();
-    let mut text = headline(&format!("cluster {}", fs.cluster_id), summary);
+    let mut text = warnings(status, summary, &Notice::all(status, now_ns()));
     text.push_str("\nnamenodes\n");
     text += &namenodes(status, summary);
     if namenode_failures_tolerated(status) == 0 {
@@ -212,7 +224,7 @@ fn storage_classes(stats: &fs::FsStats) -> String {
 }
 
 /// Lists the failed directories, with the cause and the remedy.
-fn failed_directories(status: &fs::ClusterStatus, summary: &Summary) -> String {
+pub fn failed_directories(status: &fs::ClusterStatus, summary: &Summary) -> String {
     let mut text = String::new();
     for node in status.datanodes.iter().filter(|node| !replaced(status, node)) {
         for failed in &node.failed {

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Data protection", "snapshot trash mirror metadata policy setrep verify checksum fsck chunks"),
     (
         "Cluster",
-        "status top dashboard doctor events report sessions user quota node balance config admin bench",
+        "status top dashboard doctor notify events report sessions user quota node balance config admin bench",
     ),
     ("Setup", "demo cluster init join leave ca completions"),
     ("Servers", "namenode datanode hdfs s3 share"),

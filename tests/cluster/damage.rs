@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use crate::notify::{Watcher, assert_has};
 use crate::support::{Cluster, digest, make_file, text};
 
 const BLOCK: usize = 64 << 10;
@@ -68,7 +69,13 @@ fn a_flipped_bit_that_nobody_reads_is_found_and_mended() {
                 .all(|scrub| scrub["left"] == 0 && scrub["full_pass_ns"].as_i64() > Some(0))
     });
     assert!(scrubs(&status).iter().all(|scrub| scrub["enabled"] == true));
-    assert!(cluster.ok(&["status"]).contains("1 bad replica found, 1 repaired"));
+    let notice = "1 bad replica so far, 1 repaired; check its disks (REPLICAS_DAMAGED)\n";
+    assert_has(
+        &cluster.ok(&["status"]),
+        &[": healthy\n  notice: ", notice, "1 bad replica found, 1 repaired"],
+    );
+    let message = Watcher::of(&cluster).message_after(5, &[]);
+    assert_has(&message, &["CairnFS notice from ", "new: REPLICAS_DAMAGED on dn", notice]);
     cluster.ok(&["admin", "scrub", "--datanode", "1"]);
     assert!(cluster.fails(&["admin", "scrub", "--datanode", "77"]).contains("77"));
 }

@@ -57,6 +57,8 @@ mod mount_command;
 mod mount_rules;
 mod mounted_paths;
 mod mounting;
+mod notify;
+mod notify_examples;
 mod overdraft;
 mod permissions;
 mod power_cut;

@@ -120,6 +120,9 @@ pub fn init(connection: Connection, args: Init) -> BoxFuture<'static, Result<u8>
             "\nThe first tokens are valid for a day; `cairn ca token` makes others. Keep them secret.",
         )?;
         print_line("To watch the cluster, run `cairn status` or `cairn dashboard`.")?;
+        print_line(
+            "To be told when something fails, turn on notifications: `cairn notify --help` says how.",
+        )?;
         Ok(0)
     })
 }
