@@ -222,6 +222,13 @@ impl<'a> Finder<'a> {
             }
         }
 
+        let is_below = |item: &ClusterPath| meanings.iter().any(|path| path.contains(item));
+        if let Some(below) = self.items.iter().rev().map(|item| ClusterPath::new(&item.path)).find(is_below) {
+            return format!(
+                "no item has this path, but some are below it, such as {below}; name them by their paths or a pattern (`cairn trash ls`)"
+            );
+        }
+
         let settings = self.client.cluster().settings().await.unwrap_or_default();
         let advice = if settings.iter().any(|setting| setting.name == UNLINKS_SETTING && setting.value == 0) {
             "mounts and S3 bypass it until root runs `cairn config set trash_unlinks on`; look for a snapshot (`cairn snapshot ls`)"

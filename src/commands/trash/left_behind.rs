@@ -101,7 +101,7 @@ impl Advice<'_> {
             let advice = match obstacle {
                 Obstacle::LaterChange => {
                     format!(
-                        "files were written since; to add them: {}",
+                        "files may have been written since; to add them: {}",
                         self.command(&path, &format!("--item {number}"))
                     )
                 }

@@ -82,6 +82,7 @@ fn the_commands_cover_both_kinds_of_items() {
     let read = |path: &str| fs::read_to_string(point.join(path)).unwrap();
     shell(&point, "mkdir d; ln -s d link; echo first > d/f");
     cluster.ok(&["rm", "/d/f"]);
+    assert!(cluster.fails(&["trash", "empty", "/d"]).contains("below it, such as /d/f"));
     assert!(
         cluster.fails(&["trash", "restore", "/d"]).contains(": /d/f\n"),
         "a directory stands for its items, too"

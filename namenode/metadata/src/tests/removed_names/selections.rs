@@ -57,6 +57,18 @@ fn removals_through_three_doors_return_together() {
 }
 
 #[test]
+fn a_purge_takes_neither_earlier_removals_nor_the_items_below_its_path() {
+    let cluster = &mut with_old(&["d/", "d/a", "d/b", "d/c"]);
+    remove_as(cluster, 1, &["d/a"]);
+    discard(cluster, "d/b");
+    remove_as(cluster, 2, &["d/", "d/c"]);
+    assert_eq!(
+        paths(&catalog(cluster, "/d").select(b"/d", None, Reach::Purge).unwrap().entries),
+        ["/d", "/d/c"]
+    );
+}
+
+#[test]
 fn a_removal_that_cannot_join_is_noted_and_selected_by_its_number() {
     for (path, obstacle) in [("d/other", Obstacle::LaterChange), ("d/a", Obstacle::SamePath)] {
         let cluster = &mut with_old(&["d/", "d/a", "d/b"]);

@@ -45,7 +45,8 @@ pub enum Reach {
     Earlier,
     /// Also to the new files that other processes had removed just before.
     EarlierAndNew,
-    /// Also to all else that a pattern matches, and to the journals and tombstones below a path.
+    /// As a purge cannot be undone, only to the other processes of one command, and to no item below the path. But also to all else
+    /// that a pattern matches, and to the journals and tombstones below a path.
     Purge,
 }
 

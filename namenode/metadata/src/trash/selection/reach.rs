@@ -14,6 +14,13 @@ const SERIES_PAUSE_NS: i64 = 2_000_000_000;
 /// The unit in which times of creation are stored.
 const MILLISECOND_NS: i64 = 1_000_000;
 
+impl Reach {
+    /// Returns the longest pause before an earlier removal that joins.
+    fn pause_ns(self) -> i64 {
+        if self == Reach::Purge { max_pause_ns(0) } else { REACH_NS }
+    }
+}
+
 impl Catalog {
     /// Returns what a path selects. It begins with the removal that has taken the entry `number`, or else with the last one.
     pub fn select(&self, path: &[u8], number: Option<u64>, reach: Reach) -> Option<Selection> {
@@ -31,7 +38,8 @@ impl Catalog {
     }
 
     fn choose(&self, path: &[u8], number: Option<u64>, reach: Reach) -> Option<Selection> {
-        let entries = self.below(path);
+        let mut entries = self.below(path);
+        entries.retain(|entry| reach != Reach::Purge || !entry.is_item() || entry.path == path);
         let mut removals = removals(&entries);
         let mut first = match number {
             Some(number) => take_up_to(&mut removals, path, number)?,
@@ -43,8 +51,11 @@ impl Catalog {
             first.entries.truncate(1);
         }
         let mut choice = Choice::new(&first, path);
-        if !is_file && reach != Reach::Alone {
-            choice.extend(&removals, reach);
+        match reach {
+            _ if is_file => {}
+            Reach::Earlier | Reach::EarlierAndNew => choice.extend(&removals, reach),
+            Reach::Purge if choice.may_be_series => choice.extend(&removals, reach),
+            Reach::Purge | Reach::Alone => {}
         }
 
         let selection = choice.finish(path);
@@ -147,7 +158,7 @@ impl<'a> Choice<'a> {
 
     /// Adds from the other removals, which are ordered by their ends, newest first.
     fn extend(&mut self, others: &[Removal<'a>], reach: Reach) {
-        let rest = self.reach_back(others);
+        let rest = self.reach_back(others, reach.pause_ns());
         let changed_ns = self.changed_ns;
 
         // The blank removals that have followed, and what else existed at the moment and is new.
@@ -166,7 +177,9 @@ impl<'a> Choice<'a> {
 
         let moment_ns = self.moment_ns();
         let is_just_before = |entry: &Entry| {
-            entry.rank < self.end.rank && moment_ns - entry.time_ns < REACH_NS && changed_ns <= entry.time_ns
+            entry.rank < self.end.rank
+                && moment_ns - entry.time_ns < reach.pause_ns()
+                && changed_ns <= entry.time_ns
         };
         let (new_files, mut stay): (Vec<_>, Vec<_>) = stay.into_iter().partition(|entry| {
             entry.is_new && entry.is_there() && is_just_before(entry) && self.tree.rival_of(entry).is_none()
@@ -182,14 +195,14 @@ impl<'a> Choice<'a> {
     }
 
     /// Joins the earlier removals that can join, and returns all others.
-    fn reach_back<'r>(&mut self, others: &'r [Removal<'a>]) -> Vec<&'r Removal<'a>> {
+    fn reach_back<'r>(&mut self, others: &'r [Removal<'a>], pause_ns: i64) -> Vec<&'r Removal<'a>> {
         let mut rest = Vec::new();
         let mut is_barred = false;
         for removal in others {
             let last = removal.last();
             let is_candidate = !is_barred
                 && last.rank < self.end.rank
-                && self.moment_ns() - last.time_ns < REACH_NS
+                && self.moment_ns() - last.time_ns < pause_ns
                 && removal.entries.iter().any(|entry| !entry.is_new);
             if !is_candidate {
                 rest.push(removal);
