@@ -58,6 +58,8 @@ impl Catalog {
             Reach::Purge | Reach::Alone => {}
         }
 
+        // A user who names a removal has said where it begins, so what stays is no failure.
+        choice.may_be_series &= number.is_none();
         let selection = choice.finish(path);
         Some(Selection { losses: losses::find(&selection, &entries, &self.horizon), ..selection })
     }
