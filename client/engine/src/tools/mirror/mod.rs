@@ -171,6 +171,10 @@ fn context(place: impl fmt::Display, error: Error) -> Error {
     }
 }
 
+fn is_locked(snapshot: &fs::SnapshotInfo) -> bool {
+    snapshot.locked_until_ns != 0
+}
+
 /// Turns errors with these codes into `None`.
 fn tolerate<T>(result: Result<T>, codes: &[ErrorCode]) -> Result<Option<T>> {
     match result {
@@ -355,13 +359,21 @@ impl Rounds<'_> {
         })
     }
 
+    /// Passes over locked snapshots: the first round after the end of a lock removes them.
     async fn remove_own_snapshots(&self, is_unused: impl Fn(u64) -> bool) -> Result<()> {
         let (End { cluster, user, .. }, prefix) = (self.source, self.own_prefix());
         for found in self.snapshots().await? {
-            if found.name.starts_with(prefix.as_bytes()) && is_unused(found.seq) {
-                let removed =
-                    cluster.remove_snapshot(&user.cred(), by_number(self.directory), found.name).await;
-                tolerate(removed, &[ErrorCode::NotFound])?;
+            if !found.name.starts_with(prefix.as_bytes()) || !is_unused(found.seq) || is_locked(&found) {
+                continue;
+            }
+
+            let removed = cluster.remove_snapshot(&user.cred(), by_number(self.directory), found.name).await;
+            if let Err(error) = tolerate(removed, &[ErrorCode::NotFound]) {
+                // It may have been locked since it was listed.
+                let snapshots = self.snapshots().await?;
+                if !snapshots.iter().any(|now| now.seq == found.seq && is_locked(now)) {
+                    return Err(error);
+                }
             }
         }
         Ok(())

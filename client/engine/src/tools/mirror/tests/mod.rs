@@ -401,3 +401,27 @@ async fn classes_and_aging_are_mirrored_if_the_target_supports_them() {
         assert_eq!(mirrored(policy).await, policy);
     }
 }
+
+#[tokio::test]
+async fn a_locked_snapshot_of_the_source_stays_until_its_lock_ends() {
+    let pair = Pair::new().await;
+    pair.groups[0].upgrade(cairn_proto::limits::LEVEL_0_5);
+    let name = Bytes::from(pair.round(Options::default()).await.unwrap().snapshot);
+    let lock_for = async |lock_ms| {
+        let at = Some(by_number(pair.directory));
+        let ask = fs::LockSnapshot { at, name: name.clone(), lock_ms, uid: None };
+        pair.source.cluster.lock_snapshot(&fs::Cred::root(), ask).await.unwrap();
+    };
+    lock_for(3_600_000).await;
+
+    for file in ["a", "b"] {
+        pair.write(file, 0, vec![1]).await;
+        pair.round(Options::default()).await.unwrap();
+        pair.assert_equal().await;
+        assert_eq!(pair.snapshots().await.len(), 2, "the locked one, and that of the last round");
+    }
+
+    lock_for(0).await;
+    pair.round(Options::default()).await.unwrap();
+    assert_eq!(pair.snapshots().await.len(), 1);
+}
