@@ -48,6 +48,7 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
     let whole = [ClusterPath::new(b"/")];
     let Restore { delete, dry_run, quiet, .. } = args;
     let (mode, verbose) = (Mode::Restore, args.verbose || dry_run);
+    let mut has_made_directory = false;
     // A file may fit into its quota only after files with later names have been removed or shortened.
     for defers_quota in [true, false] {
         let mut jobs = Vec::new();
@@ -70,9 +71,17 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
             Options { mode, delete, only, defers_quota, dry_run, verbose, quiet, ..Options::keeping() };
         let copier = Copier::new(&client, "snapshot restore", options);
         copier.run(jobs, true).await;
+        has_made_directory |= copier.has_made_directory();
         if !copier.has_deferred() {
             break;
         }
+    }
+
+    if has_made_directory {
+        client.report.note(
+            "recreated directories have no quotas or schedules: snapshots do not keep them; \
+             set them again with `cairn quota set` and `cairn snapshot schedule`",
+        );
     }
     Ok(())
 }

@@ -306,3 +306,21 @@ fn a_signal_leaves_no_temporary_file() {
         assert_eq!(super::names(&cluster, "/signalled"), "");
     }
 }
+
+#[test]
+fn a_restore_that_recreates_directories_says_once_that_they_lack_quotas() {
+    let cluster = small();
+    let notes = |line: &str| {
+        let output = cluster.run(&Vec::from_iter(line.split(' ')));
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8_lossy(&output.stderr).matches("no quotas or schedules").count()
+    };
+    for line in ["mkdir -p /d/a /d/b", "touch /d/f", "snapshot create /d s", "rm /d/f"] {
+        notes(line);
+    }
+    assert_eq!(notes("snapshot restore /d s"), 0, "only a file has come back");
+
+    notes("rm -r /d/a /d/b");
+    assert_eq!(notes("snapshot restore --dry-run /d s"), 1);
+    assert_eq!(notes("snapshot restore /d s"), 1);
+}

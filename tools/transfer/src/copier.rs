@@ -59,6 +59,8 @@ pub struct Copier {
     pub(super) visited: Mutex<Visited>,
     /// Something that the target had may have been replaced.
     pub(super) has_replaced: AtomicBool,
+    /// A directory was missing in the target.
+    pub(super) has_made_directory: AtomicBool,
     /// A source, or a directory in one, could not be read.
     pub(super) has_unread: AtomicBool,
     /// See [`Options::deletes_last`].
@@ -98,6 +100,7 @@ impl Copier {
             kept: Mutex::default(),
             visited: Mutex::default(),
             has_replaced: AtomicBool::new(false),
+            has_made_directory: AtomicBool::new(false),
             has_unread: AtomicBool::new(false),
             postponed: Mutex::default(),
             has_deferred: AtomicBool::new(false),
@@ -230,6 +233,11 @@ impl Copier {
     /// Whether failures were not reported, so that another run must follow.
     pub fn has_deferred(&self) -> bool {
         self.has_deferred.load(Relaxed)
+    }
+
+    /// Whether a directory was created, or would be without [`Options::dry_run`].
+    pub fn has_made_directory(&self) -> bool {
+        self.has_made_directory.load(Relaxed)
     }
 
     /// Reports a failure, with the next step.

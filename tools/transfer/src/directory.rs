@@ -1,6 +1,7 @@
 //! Copies one directory: merges the listings of both sides into jobs, a page at a time.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use cairn_cli::path_error::PathError;
 use cairn_engine::ErrorCode;
@@ -97,6 +98,7 @@ impl Copier {
         if job.old.as_ref().is_none_or(|old| !old.is_directory()) {
             self.make_room(job).await?;
             job.old = if options.dry_run { None } else { self.make_directory(job).await? };
+            self.has_made_directory.store(true, Relaxed);
             self.print(Action::Copy, job);
             self.note_bucket_settings(job).await;
         }
