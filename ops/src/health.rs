@@ -338,22 +338,39 @@ fn time_left(ms: u64) -> String {
     }
 }
 
+/// Returns the size of all files in the trash, whichever way they were removed.
+fn trash_bytes(fs: &fs::FsStats) -> u64 {
+    fs.trash_bytes.saturating_add(fs.removed_bytes)
+}
+
+/// Whether snapshots keep more than all files outside the trash have.
+pub(crate) fn is_mostly_snapshots(fs: &fs::FsStats) -> bool {
+    fs.kept_bytes > fs.live_bytes.saturating_sub(trash_bytes(fs))
+}
+
 /// Describes how much space is left, and what occupies the rest apart from files.
 fn space_low(fs: &fs::FsStats, status: &fs::ClusterStatus) -> String {
     let left = size(fs.available / u64::from(fs.default_replication.max(1)));
     let mut text = format!("less than 5% of the space is left, {left} for files");
+
     // A few bytes would read as the cause.
-    if fs.trash_bytes >= 1 << 20 {
-        text += &format!("; the trash holds {} (`cairn trash empty`)", size(fs.trash_bytes));
+    if trash_bytes(fs) >= 1 << 20 {
+        // Emptying it would cost everybody's undo, for space that counts as free already or that snapshots keep.
+        text += &format!("; the trash holds {}, and gives way by itself", size(trash_bytes(fs)));
+        if fs.snapshots > 0 {
+            text += ", but frees nothing that a snapshot has";
+        }
     }
     if fs.kept_bytes >= 1 << 20 {
-        text += &format!("; snapshots alone keep {} (`cairn snapshot`)", size(fs.kept_bytes));
+        text += &format!("; snapshots alone keep {} (`cairn snapshot ls`)", size(fs.kept_bytes));
     }
-    if let Some(locks) = status.snapshot_locks.filter(|locks| locks.bytes >= 1 << 20) {
+    // Without their size: data is charged to the newest snapshot that has it, which need not be the locked one.
+    if let Some(locks) = status.snapshot_locks {
         let locked = counted(locks.snapshots, "locked snapshot");
         let wait = crate::events::span(locks.first_ends_in_ns);
-        text += &format!("; {} is in {locked}, and the first lock ends in {wait}", size(locks.bytes));
+        text += &format!("; no removal frees the data of {locked}, and the first lock ends in {wait}");
     }
+
     let foreign =
         |node: &&fs::DatanodeInfo| node.capacity.saturating_sub(node.used).saturating_sub(node.available);
     // A smaller share can be the overhead of the local file system.

@@ -95,7 +95,7 @@ codes! {
         "Add datanodes, or start those that do not run.";
     /// The datanodes are nearly full.
     SpaceLow => "SPACE_LOW",
-        "Delete files, or add disks or datanodes. If only some datanodes are full, run `cairn balance`.";
+        "Delete files that no snapshot has, or add disks or datanodes. If only some datanodes are full, run `cairn balance`.";
     /// A datanode's disk runs out of inodes.
     InodesLow => "INODES_LOW",
         "Remove other programs' files from the disk (`df -i`), or drain it and format it with more inodes.";

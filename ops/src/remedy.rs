@@ -2,7 +2,7 @@
 
 use cairn_proto::fs;
 
-use crate::health::concerned;
+use crate::health::{concerned, is_mostly_snapshots};
 use crate::health_code::HealthCode;
 use crate::names;
 
@@ -25,6 +25,9 @@ pub(crate) fn command(status: &fs::ClusterStatus, code: HealthCode) -> String {
         HealthCode::NamenodesUnreachable => start_namenodes(status),
         HealthCode::SafeMode => fixed("cairn config set safe_mode off"),
         HealthCode::PolicyUnmet | HealthCode::ClassUnmet => fixed("cairn policy ls"),
+        HealthCode::SpaceLow if status.fs.as_ref().is_some_and(is_mostly_snapshots) => {
+            fixed("cairn snapshot ls")
+        }
         HealthCode::SpaceLow => fixed("cairn du --largest 20 -h /"),
         HealthCode::SessionsBlocking => fixed("cairn sessions"),
         HealthCode::BackupOverdue => fixed("cairn metadata schedule"),

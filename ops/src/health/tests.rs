@@ -87,6 +87,31 @@ fn a_planned_decommission_leaves_the_cluster_healthy() {
 }
 
 #[test]
+fn a_full_cluster_names_its_locks_and_does_not_advise_emptying_the_trash() {
+    let mut status = cluster();
+    let fs = status.fs.as_mut().unwrap();
+    (fs.capacity, fs.available, fs.snapshots) = (900 << 30, 0, 2);
+    (fs.live_bytes, fs.trash_bytes, fs.removed_bytes, fs.kept_bytes) =
+        (30 << 20, 20 << 20, 4 << 20, 24 << 20);
+    // A later snapshot is charged with all data.
+    status.snapshot_locks =
+        Some(fs::SnapshotLocks { snapshots: 1, bytes: 0, first_ends_in_ns: 600_000_000_000 });
+
+    assert_eq!(
+        Vec::from_iter(judge(&status).reasons[0].text.split("; ").skip(1)),
+        [
+            "the trash holds 24.0 MiB, and gives way by itself, but frees nothing that a snapshot has",
+            "snapshots alone keep 24.0 MiB (`cairn snapshot ls`)",
+            "no removal frees the data of 1 locked snapshot, and the first lock ends in 10 min",
+        ]
+    );
+    assert_eq!(crate::remedy::command(&status, HealthCode::SpaceLow), "cairn snapshot ls");
+
+    status.fs.as_mut().unwrap().live_bytes = 1 << 30;
+    assert!(crate::remedy::command(&status, HealthCode::SpaceLow).starts_with("cairn du"));
+}
+
+#[test]
 fn a_full_cluster_says_what_holds_room() {
     let mut status = cluster();
     let fs = status.fs.as_mut().unwrap();
