@@ -142,6 +142,9 @@ codes! {
     /// A namenode cannot be reached from this machine.
     NamenodeSilent => "NAMENODE_SILENT",
         "Check that it runs there, that the address is right, and that no firewall is between.";
+    /// A live datanode cannot be reached from this machine.
+    DatanodeSilent => "DATANODE_SILENT",
+        "Let this machine through the firewall to the datanode's port, and check that the address leads there from here.";
     /// The namenodes have no leader, or none of them responds.
     ClusterUnreachable => "CLUSTER_UNREACHABLE",
         "Start namenodes until a majority runs; their logs say what they wait for.";

@@ -51,6 +51,7 @@ fn a_machine_is_checked_with_its_cluster() {
     let (code, found) = doctor(&cluster, &[named[0], named[1], "--role", "datanode"]);
     assert_eq!((code, codes(&found)), (0, vec![]), "{found:#}");
     assert!(found.to_string().contains("in use by our own process"), "{found:#}");
+    assert!(found.to_string().contains("reaches 3 of 3 live datanodes"), "{found:#}");
     assert_eq!(fs::read_dir(&disk).unwrap().count(), 0, "something was left behind");
 
     // The port is in use by another program, and a data directory is a file.

@@ -1,4 +1,4 @@
-//! `cairn doctor`: checks this machine's setup, the connection to the namenodes, and the cluster's health.
+//! `cairn doctor`: checks this machine's setup, the connections to the nodes, and the cluster's health.
 //!
 //! Each part first collects facts, which needs I/O, then evaluates them, which does not. Each possible finding
 //! has a code ([`cairn_ops::health_code`]) and a section in `docs/health.md`.
@@ -8,6 +8,7 @@
 
 mod certificates;
 mod cluster;
+mod datanodes;
 mod disk;
 mod explain;
 mod finding;
@@ -46,7 +47,7 @@ use futures::future::join_all;
 use self::disk::Purpose;
 use self::finding::Findings;
 
-/// Timeout of a namenode's or a mount's answer, and of the leader's status.
+/// Timeout of a node's or a mount's answer, and of the leader's status.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of files that a datanode keeps open for a data directory, with some to spare.
 const FILES_OF_DIRECTORY: u64 = 1024;
@@ -360,6 +361,7 @@ async fn cluster(connection: &Connection, findings: &mut Findings) -> Option<cai
     };
     match status.await {
         Ok((status, connected)) => {
+            datanodes::check(&connected, &status, timeout, findings).await;
             cluster::check_cluster(&status, findings);
             // A confined client may not list the settings.
             let settings = connected.settings().await.unwrap_or_default();

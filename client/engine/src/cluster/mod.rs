@@ -8,6 +8,7 @@ pub(crate) mod losses;
 pub(crate) mod namespace;
 mod once;
 mod policy;
+mod reach;
 mod removed_names;
 pub(crate) mod succession;
 pub(crate) mod transaction;

@@ -132,3 +132,15 @@ async fn calls_wait_while_one_namenode_is_silent_and_the_others_are_replaced() {
     }
     assert!(tokio::time::timeout(2 * TIMEOUT, &mut stat).await.is_err());
 }
+
+#[tokio::test]
+async fn a_datanode_is_reached_only_if_it_greets() {
+    let (group, datanodes) = small_cluster().await;
+    let cluster = group.client().await;
+    let status = cluster.status().await.unwrap();
+    cluster.reach_datanode(&status.datanodes[0], Duration::from_secs(60)).await.unwrap();
+
+    set_fault(&datanodes, FaultMode::Frozen);
+    let silent = cluster.reach_datanode(&status.datanodes[0], TIMEOUT).await;
+    assert_eq!(silent.unwrap_err().code, ErrorCode::Timeout);
+}
