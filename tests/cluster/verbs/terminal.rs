@@ -115,6 +115,34 @@ fn a_terminal_hears_what_a_command_waits_for() {
 }
 
 #[test]
+fn a_script_hears_on_stderr_that_a_command_waits_for_a_leader() {
+    use std::io::{BufRead, BufReader, Write};
+    use std::process::Stdio;
+
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
+    let start = |args: &[&str]| {
+        let mut command = cluster.command(args);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let mut connected = start(&["put", "-q", "-", "/f"]);
+    // More than a pipe holds, so the command has connected and begun to read.
+    connected.stdin.as_mut().unwrap().write_all(&vec![0; 2 << 20]).unwrap();
+
+    cluster.kill("nn1");
+    drop(connected.stdin.take());
+    let mut commands = [connected, start(&["stat", "-c", "%n", "/"])];
+    for command in &mut commands {
+        let mut lines = BufReader::new(command.stderr.as_mut().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().contains("waiting for the cluster: ")));
+    }
+
+    cluster.start("nn1");
+    let [put, stat] = commands.map(|command| command.wait_with_output().unwrap());
+    assert!(put.status.success() && stat.status.success(), "{put:?} {stat:?}");
+    assert_eq!(stat.stdout, b"/\n");
+}
+
+#[test]
 fn names_that_are_no_text_are_listed_as_they_are() {
     use std::os::unix::ffi::OsStrExt;
     let cluster = small();

@@ -258,7 +258,7 @@ pub fn machine(tls: Option<&Path>) -> Result<Env> {
     Ok(Env::secured(tls))
 }
 
-/// Connects to the cluster that `config` names. A terminal hears why that takes long, and wrong addresses end it.
+/// Connects to the cluster that `config` names. It says why that takes long, and wrong addresses end it.
 pub fn connect_with(config: cairn_engine::Config) -> BoxFuture<'static, Result<Cluster>> {
     Box::pin(async move {
         let (namenodes, machine) = (config.namenodes.clone(), config.machine.clone());

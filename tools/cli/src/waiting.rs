@@ -1,12 +1,12 @@
 //! Says what a command waits for, and why a cluster cannot be reached.
 //!
-//! The client library retries until its timeout. A person at a terminal wants to know the reason before that.
+//! The client library retries until its timeout. Its user wants to know the reason before that.
 
 use std::future::Future;
 use std::time::Duration;
 
 use cairn_engine::fs::{ClusterStatus, Liveness};
-use cairn_engine::{Cause, Cluster, Probe};
+use cairn_engine::{Cause, Cluster, Probe, WaitCause};
 use cairn_host::Env;
 use futures::future::BoxFuture;
 use futures::future::join_all;
@@ -14,9 +14,11 @@ use futures::future::join_all;
 use crate::exit;
 
 /// Time after which a waiting command explains itself.
-const FIRST_NOTICE: Duration = Duration::from_secs(3);
+const FIRST_NOTICE: Duration = Duration::from_secs(2);
 /// Time between later looks at the cause, which is printed again if it has changed.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two looks at the client's own record of its calls, which cost no request.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for the answer of a namenode.
 const PROBE_TIMEOUT: Duration = cairn_host::net::FIRST_REPLY_TIMEOUT;
 
@@ -93,7 +95,7 @@ pub fn joined(obstacles: &[Obstacle]) -> String {
     obstacles.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// Runs `connecting`. After a while, a terminal gets the reason why it takes long; if all addresses are wrong, this
+/// Runs `connecting`. After a while, stderr gets the reason why it takes long; if all addresses are wrong, this
 /// returns what is wrong with them.
 pub async fn connected<T>(
     connecting: impl Future<Output = T>,
@@ -108,7 +110,7 @@ pub async fn connected<T>(
             if !found.is_empty() && found.iter().all(|obstacle| obstacle.is_permanent) {
                 return found;
             }
-            if found != last && !found.is_empty() && exit::is_on_terminal() {
+            if found != last && !found.is_empty() {
                 exit::print_stderr(format_args!("cairn: waiting for the cluster: {}", joined(&found)));
             }
             last = found;
@@ -122,8 +124,37 @@ pub async fn connected<T>(
     }
 }
 
-/// Tells a terminal, by `note`, what a command on a cluster waits for. Runs until it is dropped.
+/// Says, by `note`, what a command on a cluster waits for. Runs until it is dropped.
 pub async fn watch(cluster: Cluster, note: impl Fn(String)) {
+    tokio::join!(watch_leader(&cluster, &note), watch_datanodes(&cluster, &note));
+}
+
+/// Says once for each outage that calls wait for a leader.
+async fn watch_leader(cluster: &Cluster, note: impl Fn(String)) {
+    let mut is_told = false;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if cluster.silent_for() < FIRST_NOTICE {
+            is_told = false;
+            continue;
+        }
+
+        let cause = cluster.wait_cause();
+        let is_worth_telling = match cause {
+            WaitCause::NoLeader | WaitCause::Unreachable(_) => true,
+            // It may only be busy, which is no reason for mail from cron.
+            WaitCause::SilentLeader => exit::is_on_terminal(),
+            _ => false,
+        };
+        if is_worth_telling && !is_told {
+            note(format!("waiting for the cluster: {cause}"));
+            is_told = true;
+        }
+    }
+}
+
+/// Tells a terminal that the cluster has no live datanodes. Scripts spare the leader these queries.
+async fn watch_datanodes(cluster: &Cluster, note: impl Fn(String)) {
     if !exit::is_on_terminal() {
         return std::future::pending().await;
     }
@@ -132,7 +163,7 @@ pub async fn watch(cluster: Cluster, note: impl Fn(String)) {
     loop {
         let reason = match tokio::time::timeout(PROBE_TIMEOUT, cluster.status()).await {
             Ok(Ok(status)) => lack(&status),
-            _ => Some("waiting for the namenodes: none answers as the leader".into()),
+            _ => None,
         };
         if let Some(reason) = reason.as_ref().filter(|_| reason != last) {
             note(reason.clone());
