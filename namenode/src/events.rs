@@ -1,4 +1,4 @@
-//! Records what happens to the cluster: which namenodes are members and lead, which datanodes and disks fail and return,
+//! Records what happens to the cluster: which namenodes are members and lead, which nodes and disks fail and return,
 //! and when all chunks have their replicas.
 //!
 //! The leader compares its view with the recorded state ([`due_events`]), and proposes the difference. A state that
@@ -15,7 +15,7 @@ use cairn_proto::datanode_name;
 use cairn_proto::fs::{
     AdminState, ClusterStatus, DatanodeInfo, Event, EventKind, Liveness, RecordEvents, mutation,
 };
-use cairn_proto::limits::{EVENTS, LEVEL_0_2};
+use cairn_proto::limits::{EVENTS, LEVEL_0_2, LEVEL_0_6};
 use cairn_proto::store::EventLog;
 
 use crate::dashboard::status;
@@ -29,6 +29,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const GAP_MS: (u64, u64) = (5_000, 3_600_000);
 /// Time without a recorded change after which the next one is recorded at once, in milliseconds.
 const QUIET_MS: u64 = 2 * GAP_MS.1;
+/// Time for which a namenode has to be unreachable, or reachable again, for an event, in milliseconds. The status shows
+/// a second of silence, and a new leader has not heard from anybody yet.
+const NAMENODE_SETTLING_MS: u64 = 5_000;
 
 /// Records events while `member` leads; ends with it.
 pub async fn keep(member: Weak<Member>) {
@@ -38,6 +41,7 @@ pub async fn keep(member: Weak<Member>) {
         let (proposer, events) = {
             let Some(member) = member.upgrade() else { return };
             if member.refusal().is_some() || stored_level(&*member.store).is_none_or(|level| level < EVENTS) {
+                damper.interrupt();
                 continue;
             }
             let (Some(status), Ok(log)) = (status(&member), member.view(events::log)) else { continue };
@@ -61,6 +65,7 @@ pub async fn keep(member: Weak<Member>) {
 enum Subject {
     Leader,
     Chunks,
+    Namenode(u64),
     Datanode(u32),
     Directories(u32),
 }
@@ -78,6 +83,11 @@ struct Change {
 struct Damper(BTreeMap<Subject, Change>);
 
 impl Damper {
+    /// Forgets since when states differ, because this namenode has stopped comparing them.
+    fn interrupt(&mut self) {
+        self.0.values_mut().for_each(|change| change.since_ms = None);
+    }
+
     /// Takes whether the state of `subject` differs from the recorded one. Returns for how many milliseconds it has done
     /// so, if that is to be recorded now.
     fn due(&mut self, subject: Subject, differs: bool, now_ms: u64) -> Option<u64> {
@@ -89,6 +99,9 @@ impl Damper {
         }
         let change = self.0.entry(subject).or_default();
         let lasted_ms = now_ms.saturating_sub(*change.since_ms.get_or_insert(now_ms));
+        if matches!(subject, Subject::Namenode(_)) && lasted_ms < NAMENODE_SETTLING_MS {
+            return None;
+        }
         let gap_ms = match change.recorded {
             Some((at_ms, gap_ms)) if now_ms < at_ms + gap_ms => return None,
             Some((at_ms, gap_ms)) if now_ms < at_ms + QUIET_MS => gap_ms,
@@ -123,6 +136,15 @@ fn due_events(
             ..Event::default()
         };
         add(Subject::Leader, status.term > log.term, elected);
+    }
+    if status.fs.as_ref().is_some_and(|fs| fs.feature_level >= LEVEL_0_6) {
+        for node in status.namenodes.iter().filter(|node| node.voter) {
+            let is_down = !node.reachable && !node.leader;
+            let kind = if is_down { EventKind::NamenodeUnreachable } else { EventKind::NamenodeReachable };
+            let event =
+                Event { kind: kind.into(), node: node.id, name: node.address.clone(), ..Event::default() };
+            add(Subject::Namenode(node.id), is_down != events::is_unreachable(log, node.id), event);
+        }
     }
     for node in &status.datanodes {
         let is_recorded_dead = events::silent_since(log, node.node).is_some();
@@ -268,6 +290,32 @@ mod tests {
         let mut status = status(Liveness::Dead, 0);
         status.datanodes[0].set_admin(AdminState::Maintenance);
         assert!(due_events(&EventLog::default(), (&status, 0), &mut Damper::default(), (1, 1)).is_empty());
+    }
+
+    #[test]
+    fn only_a_lasting_failure_or_return_of_a_namenode_is_an_event() {
+        let of_namenode = |kind: EventKind| Event { kind: kind.into(), node: 2, ..Event::default() };
+        // Returns the events of so many seconds in which the namenode stays as it is.
+        let due = |log: &EventLog, node: &NamenodeInfo, feature_level, seconds: u64| {
+            let fs = Some(FsStats { feature_level, ..Default::default() });
+            let status = ClusterStatus { namenodes: vec![node.clone()], fs, ..Default::default() };
+            let mut damper = Damper::default();
+            let each = |second| due_events(log, (&status, 0), &mut damper, (second * 1000, 1));
+            kinds(&Vec::from_iter((0..=seconds).flat_map(each)))
+        };
+        let down = NamenodeInfo { id: 2, voter: true, ..Default::default() };
+        let up = NamenodeInfo { reachable: true, ..down.clone() };
+
+        let mut log =
+            EventLog { standing: vec![of_namenode(EventKind::NamenodeJoined)], ..Default::default() };
+        assert_eq!(due(&log, &up, LEVEL_0_6, 5), []);
+        assert_eq!(due(&log, &down, LEVEL_0_6, 4), []);
+        assert_eq!(due(&log, &down, LEVEL_0_6, 5), [EventKind::NamenodeUnreachable]);
+        assert_eq!(due(&log, &down, LEVEL_0_6 - 1, 5), [], "an earlier version would not keep the state");
+
+        log.standing.push(of_namenode(EventKind::NamenodeUnreachable));
+        assert_eq!(due(&log, &down, LEVEL_0_6, 5), []);
+        assert_eq!(due(&log, &up, LEVEL_0_6, 5), [EventKind::NamenodeReachable]);
     }
 
     #[test]

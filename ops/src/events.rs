@@ -32,6 +32,8 @@ pub fn kind_name(kind: EventKind) -> &'static str {
         EventKind::DatanodeDrained => "datanode_drained",
         EventKind::NamenodeJoined => "namenode_joined",
         EventKind::NamenodeLeft => "namenode_left",
+        EventKind::NamenodeUnreachable => "namenode_unreachable",
+        EventKind::NamenodeReachable => "namenode_reachable",
         EventKind::TrashPurgedEarly => "trash_purged_early",
     }
 }
@@ -86,6 +88,8 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
         }
         EventKind::NamenodeJoined => format!("namenode {} ({name}) is a member of the group", event.node),
         EventKind::NamenodeLeft => format!("namenode {} ({name}) has left the group", event.node),
+        EventKind::NamenodeUnreachable => format!("namenode {} ({name}) is unreachable", event.node),
+        EventKind::NamenodeReachable => format!("namenode {} ({name}) is back{after}", event.node),
         EventKind::TrashPurgedEarly => name.clone(),
         EventKind::Unspecified => format!("an event of a later version: {name} {value}"),
     }

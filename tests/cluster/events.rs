@@ -51,6 +51,7 @@ fn the_events_of_a_night_outlive_their_leader() {
         assert!(shown.contains(text), "no {text} in\n{shown}");
     }
     assert_eq!(cluster.ok(&["events", "--since", "2200-01-01"]), "");
+    wait_for("the failure of the old leader", "namenode_unreachable");
     cluster.ok(&["admin", "scrub"]);
     let status = cluster.status().expect("a status");
     let mut namenodes = status["namenodes"].as_array().into_iter().flatten();

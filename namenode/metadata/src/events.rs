@@ -115,6 +115,11 @@ pub fn begins(log: &EventLog, event: &Event) -> bool {
     log.standing.len() < MAX_STANDING && standing(log, event.kind(), event).is_none()
 }
 
+/// Whether a namenode is recorded as unreachable.
+pub fn is_unreachable(log: &EventLog, namenode: u64) -> bool {
+    log.standing.iter().any(|one| (one.kind(), one.node) == (EventKind::NamenodeUnreachable, namenode))
+}
+
 /// Ends the state that an event of `kind` has begun; false: there is none.
 fn end(log: &mut EventLog, kind: EventKind, event: &Event) -> bool {
     standing(log, kind, event).map(|place| log.standing.remove(place)).is_some()
@@ -160,19 +165,36 @@ fn advance(log: &mut EventLog, event: &mut Event) -> bool {
             if let Ok(place) = place {
                 log.silent.remove(place);
             }
-            log.standing.retain(|one| one.node != event.node || one.kind() == EventKind::NamenodeJoined);
+            let is_of_namenode = |one: &Event| {
+                matches!(one.kind(), EventKind::NamenodeJoined | EventKind::NamenodeUnreachable)
+            };
+            log.standing.retain(|one| one.node != event.node || is_of_namenode(one));
             true
         }
         (EventKind::DatanodeState, _) => {
             log.standing.retain(|one| (one.node, one.kind()) != (event.node, EventKind::DatanodeDrained));
             true
         }
-        (EventKind::NamenodeJoined | EventKind::DirectoryFailed | EventKind::DatanodeDrained, _) => {
+        (
+            EventKind::NamenodeJoined
+            | EventKind::NamenodeUnreachable
+            | EventKind::DirectoryFailed
+            | EventKind::DatanodeDrained,
+            _,
+        ) => {
             let is_new = begins(log, event);
             log.standing.extend(is_new.then(|| event.clone()));
             is_new
         }
-        (EventKind::NamenodeLeft, _) => end(log, EventKind::NamenodeJoined, event),
+        (EventKind::NamenodeReachable, _) => {
+            let Some(place) = standing(log, EventKind::NamenodeUnreachable, event) else { return false };
+            event.lasted_ns = event.time_ns.saturating_sub(log.standing.remove(place).time_ns);
+            true
+        }
+        (EventKind::NamenodeLeft, _) => {
+            end(log, EventKind::NamenodeUnreachable, event);
+            end(log, EventKind::NamenodeJoined, event)
+        }
         (EventKind::DirectoryCleared, _) => end(log, EventKind::DirectoryFailed, event),
         (kind @ (EventKind::ChunksWhole | EventKind::ChunksLacking | EventKind::ChunksMissing), _) => {
             if chunks(log) == kind {
@@ -260,6 +282,20 @@ mod tests {
             [true; 3],
             "namenode 3 is not datanode 3"
         );
+        assert_eq!(log.standing, []);
+    }
+
+    #[test]
+    fn a_namenode_is_unreachable_until_it_returns_or_leaves() {
+        use EventKind::*;
+        let mut log = EventLog::default();
+        let mut added = |kind, second| add(&mut log, event(kind, 3, second), 100 * SECOND);
+        assert!(added(NamenodeJoined, 1) && !added(NamenodeReachable, 2));
+        assert!(added(NamenodeUnreachable, 3) && !added(NamenodeUnreachable, 4));
+        assert!(added(DatanodeForgotten, 5) && added(NamenodeReachable, 33));
+        assert!(added(NamenodeUnreachable, 40) && added(NamenodeLeft, 50));
+
+        assert_eq!(log.events[3].lasted_ns, 30 * SECOND);
         assert_eq!(log.standing, []);
     }
 
