@@ -242,6 +242,13 @@ impl Shared {
                         datanode.available = 1 << 30;
                     }
                 }
+                if let Some(fs::answer::Result::Layout(layout)) = &mut answer.result {
+                    let state = self.state();
+                    let replicas = layout.chunks.iter_mut().flat_map(|chunk| &mut chunk.replicas);
+                    for replica in replicas.filter(|replica| state.dead.contains(&replica.node)) {
+                        replica.set_liveness(fs::Liveness::Dead);
+                    }
+                }
                 reply::Result::Answer(answer)
             }
             call::Kind::Mutation(write) => {

@@ -1,6 +1,7 @@
 //! Reading: layouts locate the bytes, and the nearest replica that has them is read.
 
 mod congestion;
+mod given_up;
 mod hedge;
 mod layout;
 mod pool;

@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::congestion::CongestionWindow;
+use super::given_up::GivenUp;
 use super::hedge::Hedge;
 use super::{Pool, ShortCircuitReader};
 use crate::connection::channel::Channel;
@@ -125,6 +126,7 @@ pub(crate) struct Reader {
     window: CongestionWindow,
     reported: Mutex<BTreeSet<(u64, u32)>>,
     hedge: Mutex<Hedge>,
+    pub(crate) given_up: GivenUp,
     counters: std::sync::Arc<Counters>,
 }
 
@@ -145,6 +147,7 @@ impl Reader {
             window: CongestionWindow::default(),
             reported: Mutex::default(),
             hedge: Mutex::default(),
+            given_up: GivenUp::default(),
             counters,
         }
     }
@@ -281,6 +284,7 @@ impl Reader {
             };
             match result {
                 Ok(bytes) => {
+                    self.given_up.forget(replica.node);
                     let mut hedge = self.hedge();
                     hedge.learn(took);
                     hedge.was_good(replica.node);

@@ -33,20 +33,31 @@ impl Inode {
         let mut backoff = Backoff::new();
         let mut failed: Option<Error> = None;
         let mut missing_since = None;
+        // An older layout may lack replicas that repair has made since.
+        let mut is_layout_new = false;
+        let given_up = &self.client.reader.given_up;
+        let mut dead = Vec::new();
         loop {
             let planned = self.plan(offset, length);
             // Not earlier: the window needs the layout.
             if planned.is_ok() && !std::mem::replace(&mut is_noted, true) {
                 reader.window.advance(reader, offset, length);
             }
-            let has_dead_source = planned.iter().flatten().any(Source::is_dead);
+            if let Ok(sources) = &planned {
+                dead = sources.iter().filter_map(Source::dead_replicas).collect();
+            }
             let (error, is_last) = match planned {
                 Ok(sources) => match self.client.fetch(sources, &reader.window).await {
                     Ok(bytes) => return Ok(bytes),
                     // Chunks are moved and deleted; a new layout has their current places.
-                    Err(error) => {
-                        let setback = if has_dead_source { Setback::Fault } else { Setback::of(&error) };
-                        let is_last = attempts.give_up_after(setback);
+                    Err(mut error) => {
+                        let setback = if dead.is_empty() { Setback::of(&error) } else { Setback::Fault };
+                        let is_futile = is_layout_new && dead.iter().any(|replicas| given_up.holds(replicas));
+                        let is_last = is_futile || attempts.give_up_after(setback);
+                        if is_futile {
+                            error.detail += "; an earlier read has waited for these dead datanodes";
+                        }
+
                         self.client.counters.datanode_error.record(error.clone());
                         self.state().layout.clear();
                         missing_since = match error.code {
@@ -59,6 +70,7 @@ impl Inode {
                 },
                 Err(at) => {
                     self.fetch_layout(&reader.cred, at).await?;
+                    is_layout_new = true;
                     if !attempts.give_up_after(Setback::Fault) {
                         continue;
                     }
@@ -68,6 +80,7 @@ impl Inode {
             };
             let is_lost = missing_since.is_some_and(|since: Instant| since.elapsed() >= LOST_TIMEOUT);
             if is_lost || is_last {
+                dead.iter().for_each(|replicas| given_up.note(replicas));
                 return Err(Error { detail: format!("inode {}: {}", self.number(), error.detail), ..error });
             }
             tokio::time::sleep(backoff.pause()).await;

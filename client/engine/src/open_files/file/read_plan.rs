@@ -23,11 +23,13 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// Returns whether the leader has declared all datanodes with these bytes dead. Those that compute the bytes of a coded chunk
-    /// do not count: they are alive even if too many shards are lost.
-    pub(super) fn is_dead(&self) -> bool {
-        let Source::Chunk(ChunkRead { replicas: Some(replicas), .. }) = self else { return false };
-        replicas.iter().all(|replica| replica.stripe.is_some() || replica.liveness() == fs::Liveness::Dead)
+    /// Returns the replicas of these bytes, if the leader has declared all their datanodes dead. Those that compute the bytes of a
+    /// coded chunk do not count: they are alive even if too many shards are lost.
+    pub(super) fn dead_replicas(&self) -> Option<Arc<[fs::ReplicaInfo]>> {
+        let Source::Chunk(ChunkRead { replicas: Some(replicas), .. }) = self else { return None };
+        let is_dead =
+            |replica: &fs::ReplicaInfo| replica.stripe.is_some() || replica.liveness() == fs::Liveness::Dead;
+        replicas.iter().all(is_dead).then(|| Arc::clone(replicas))
     }
 }
 

@@ -144,3 +144,28 @@ async fn a_datanode_is_reached_only_if_it_greets() {
     let silent = cluster.reach_datanode(&status.datanodes[0], TIMEOUT).await;
     assert_eq!(silent.unwrap_err().code, ErrorCode::Timeout);
 }
+
+#[tokio::test]
+async fn only_the_first_read_waits_for_dead_datanodes_until_they_have_returned() {
+    let (group, datanodes) = cluster_of(&[FaultMode::Well]).await;
+    set_sealed(&datanodes, true);
+    let (writer, cluster) = (group.client().await, hard_client(&group).await);
+    let mut files = Vec::new();
+    for name in ["a", "b", "c", "d"] {
+        let stored = writer.put_small(&root(), ask(name), "old".into(), None, false).await.unwrap();
+        files.push(cluster.open(&root(), stored));
+    }
+    let waits = async |file: &File| !file.read_at(0, 3).await.unwrap_err().detail.contains("an earlier read");
+
+    group.set_dead(&[1]);
+    set_fault(&datanodes, FaultMode::Frozen);
+    assert!(waits(&files[0]).await);
+    assert!(!waits(&files[1]).await);
+
+    // The one attempt finds it, even before the leader does.
+    set_fault(&datanodes, FaultMode::Well);
+    assert_eq!(files[2].read_at(0, 3).await.unwrap(), "old");
+
+    set_fault(&datanodes, FaultMode::Empty);
+    assert!(waits(&files[3]).await);
+}
