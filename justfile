@@ -68,9 +68,10 @@ long-tests:
 stress-tests:
     cargo test --workspace -- --ignored --test-threads=2
 
-# Builds the manual as a web site, and checks its links. Needs mdBook and Python.
+# Builds the manual and the book for contributors as a web site, and checks their links. Needs mdBook and Python.
 book:
     mdbook build
+    mdbook build docs/internals
 
 # Rewrite what a tool can rewrite.
 fix:
@@ -88,7 +89,7 @@ deb:
 rpm:
     deploy/rpm/build.sh
 
-# Runs cargo for 64-bit ARM, and its programs under QEMU: `just arm build --release`. docs/releasing.md says what it needs.
+# Runs cargo for 64-bit ARM, and its programs under QEMU: `just arm build --release`. docs/internals/releasing.md says what it needs.
 [positional-arguments]
 arm *CARGO_ARGUMENTS:
     CARGO_BUILD_TARGET=aarch64-unknown-linux-gnu CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
@@ -113,7 +114,7 @@ torture directory:
 soak SECONDS='7200':
     CAIRN_CHAOS_SECONDS={{SECONDS}} cargo test --workspace --test chaos random_faults -- --ignored --nocapture
 
-# Real programs fill and empty a cluster under kills, with plots of what grows: `just endurance 120 200M`. Needs root (docs/fault-tests.md).
+# Real programs fill and empty a cluster under kills, with plots of what grows: `just endurance 120 200M`. Needs root (docs/internals/fault-tests.md).
 endurance $SECONDS_TO_RUN='5400' $LIVE='10G' $DIRECTORY='target/endurance' $OUTPUT='target/endurance':
     #!/usr/bin/env bash
     set -euo pipefail

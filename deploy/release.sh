@@ -13,7 +13,7 @@ PATH=$PWD/target/release-tools/bin:$PATH
 
 fail() { echo "release not built: $*" >&2; exit 1; }
 for tool in cargo-zigbuild helm buildah busybox fusermount3 objdump dpkg-deb rpmbuild; do
-    command -v "$tool" > /dev/null || fail "$tool is missing; see docs/releasing.md"
+    command -v "$tool" > /dev/null || fail "$tool is missing; see docs/internals/releasing.md"
 done
 version=$(cargo pkgid -p cairn | sed 's/.*[#@]//')
 for key in version appVersion; do

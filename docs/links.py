@@ -1,7 +1,8 @@
-"""An mdBook preprocessor for pages whose links are written for the repository.
+"""An mdBook preprocessor for the two books, whose links are written for the repository.
 
-Chapters from outside docs/ move to project/ on the site, and links to source files become plain text.
-A broken link or anchor, or a page that SUMMARY.md lacks, fails the build.
+The manual is in docs/, and the book for contributors in docs/internals/; their sites are nested in the same way.
+Chapters from outside docs/ move to project/ in their book, and links to source files become plain text.
+A broken link or anchor, or a page that its book's SUMMARY.md lacks, fails the build.
 """
 
 import json
@@ -15,6 +16,7 @@ from typing import Any
 Chapter = dict[str, Any]
 
 DOCS = Path(__file__).resolve().parent
+INTERNALS = DOCS / "internals"
 FENCED = r"^ *```.*?^ *```"
 # Code is matched first, so that brackets in it are not taken for links.
 LINK = re.compile(FENCED + r"|`[^`]*`|\[(?P<text>[^\[\]]*)\]\((?P<target>[^):\s]+)\)", re.M | re.S)
@@ -33,36 +35,50 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in re.findall(r"^#+ (.*)", text, re.M)}
 
 
+def listed_pages(book: Path) -> set[Path]:
+    summary = (book / "SUMMARY.md").read_text(encoding="utf-8")
+    return {(book / match["target"]).resolve() for match in LINK.finditer(summary) if match["target"]}
+
+
+BOOK_OF = {page: book for book in (DOCS, INTERNALS) for page in listed_pages(book)}
+
+
 def site_path(file: Path) -> Path:
-    path = file.relative_to(DOCS) if file.is_relative_to(DOCS) else "project" / file.relative_to(DOCS.parent)
+    """Returns the place of a page or image, as if the site were in docs/."""
+    path = file if file.is_relative_to(DOCS) else BOOK_OF[file] / "project" / file.relative_to(DOCS.parent)
     return path.with_name("index.md") if path.name == "README.md" else path
 
 
-def rewrite(page: Path, pages: dict[Path, Chapter], errors: list[str]) -> str:
+def rewrite(page: Path, content: str, errors: list[str]) -> str:
     def link(match: re.Match[str]) -> str:
         if not match["target"]:
             return match[0]
+
         name, mark, anchor = match["target"].partition("#")
         file = (page.parent / name).resolve() if name else page
         if not file.exists() or (anchor and file.suffix == ".md" and anchor not in anchors(file)):
             errors.append(f"{page}: broken link: {match['target']}")
             return match[0]
-        if file in pages or file.parent == DOCS / "images":
+
+        if file in BOOK_OF or file.parent == DOCS / "images":
             return f"[{match['text']}]({os.path.relpath(site_path(file), site_path(page).parent)}{mark}{anchor})"
         source = str(file.relative_to(DOCS.parent))
         return match["text"] if source in match["text"] else f"{match['text']} (`{source}`)"
 
-    return LINK.sub(link, pages[page]["content"])
+    return LINK.sub(link, content)
 
 
 def main() -> None:
-    _context, book = json.load(sys.stdin)
-    pages = {(DOCS / chapter["path"]).resolve(): chapter for chapter in chapters(book["items"])}
-    unlisted = set(DOCS.rglob("*.md")) - set(pages) - {DOCS / "SUMMARY.md"}
-    errors = [f"{page}: not in the manual; add it to docs/SUMMARY.md" for page in sorted(unlisted)]
-    for page, chapter in pages.items():
-        chapter["content"] = rewrite(page, pages, errors)
-        chapter["path"] = str(site_path(page))
+    context, book = json.load(sys.stdin)
+    source = (Path(context["root"]) / context["config"]["book"]["src"]).resolve()
+
+    unlisted = (page for page in DOCS.rglob("*.md") if page not in BOOK_OF and page.name != "SUMMARY.md")
+    errors = [f"{page}: in no book; add it to the SUMMARY.md of its book" for page in sorted(unlisted)]
+    for chapter in chapters(book["items"]):
+        page = (source / chapter["path"]).resolve()
+        chapter["content"] = rewrite(page, chapter["content"], errors)
+        chapter["path"] = str(site_path(page).relative_to(source))
+
     if errors:
         sys.exit("\n".join(errors))
     json.dump(book, sys.stdout)

@@ -1,7 +1,7 @@
 //! Sockets of the data plane, and frames over them with deadlines.
 //!
 //! Chains run on blocking sockets and a thread a connection, because prototypes of them were measured
-//! to be both faster and simpler here than tasks (docs/formats/wire.md gives the figures): the thread that
+//! to be both faster and simpler here than tasks (docs/internals/formats/wire.md gives the figures): the thread that
 //! reads a frame verifies it, forwards it and writes it to disk, so a small append wakes one thread a hop,
 //! and a disk that stalls holds up its own chains only, never the runtime that sends the heartbeats.
 //! An accepted connection does not block until it is a chain.

@@ -1,7 +1,7 @@
 //! The FUSE mount: a cluster as a directory of this host.
 //!
 //! [`mount`] serves the kernel's requests from a [`cairn_engine::Cluster`]. Its mechanisms (where
-//! permissions are checked, what is cached for how long) are in `docs/protocols.md`, "The mount".
+//! permissions are checked, what is cached for how long) are in `docs/internals/protocols/mount.md`.
 //!
 //! A request comes from the `device`, arrives in `requests`, and is executed by one of `operations`, which share the
 //! `mount_state`. A part of that state is a record of what the kernel has cached (`kernel_cache`). With `succession`, another

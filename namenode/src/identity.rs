@@ -16,7 +16,7 @@ use crate::fatal::REMEDY;
 
 /// Name of the file in a namenode's directory.
 pub const NAME: &str = "identity.json";
-/// Highest format version of the whole directory; `docs/formats/store.md` says what each version added.
+/// Highest format version of the whole directory; `docs/internals/formats/store.md` says what each version added.
 const VERSION: u32 = 11;
 
 /// Returns the format version of a directory whose cluster has this feature level: that of the earliest release that

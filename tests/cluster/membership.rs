@@ -72,7 +72,7 @@ fn a_namenode_that_lost_the_end_of_its_log_is_sent_it_again_by_the_same_leader()
     }
 }
 
-/// Removes the last `count` records from a namenode's log (`docs/formats/raft-log.md`).
+/// Removes the last `count` records from a namenode's log (`docs/internals/formats/raft-log.md`).
 fn cut_log(dir: &Path, count: usize) {
     let files = fs::read_dir(dir).expect("a log").map(|entry| entry.expect("an entry").path());
     let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));

@@ -21,7 +21,7 @@ use crate::isolation::become_cluster_root;
 use crate::security::user;
 use crate::support::{Cluster, text};
 
-const SECURITY: &str = include_str!("../../docs/rights-by-call.md");
+const SECURITY: &str = include_str!("../../docs/internals/rights-by-call.md");
 const CONTROL: &str = include_str!("../../proto/proto/control.proto");
 const RIGHTS: [&str; 5] = ["observe", "files", "proxy", "gateway", "admin"];
 const REFUSAL: &str = "the certificate does not allow this";

@@ -37,7 +37,7 @@ class Selection(unittest.TestCase):
     def test_a_page_selects_the_tests_that_read_it(self):
         self.assertTrue(runs("docs/tutorial.md", "tutorial"))
         self.assertTrue(runs("README.md", "install"))
-        self.assertFalse(runs("docs/glossary.md", "tutorial"))
+        self.assertFalse(runs("docs/internals/glossary.md", "tutorial"))
         self.assertIn("(package(cairn-program) & test(manual::))", selected("docs/limits.md"))
         self.assertIn("(package(cairn-engine) & test(loss::))", selected("docs/reference/mount-failures.md"))
 

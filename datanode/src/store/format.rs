@@ -1,4 +1,4 @@
-//! The checksum file, byte by byte (`docs/formats/chunk.md` draws it).
+//! The checksum file, byte by byte (`docs/internals/formats/chunk.md` draws it).
 //!
 //! ```text
 //! open:    header (32) | record (16) | record | ...        appended as the chunk grows, with commit records (`commits.rs`)

@@ -1,5 +1,5 @@
 //! The entries of the ledger. A successor of another version reads them, so fields are only added
-//! (`docs/formats/ledger.md`).
+//! (`docs/internals/formats/ledger.md`).
 
 use std::collections::BTreeMap;
 

@@ -19,7 +19,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use parking_lot::Mutex;
 use prost::Message;
 
-/// Beginning of the file. The last byte is the version of the format (`docs/formats/ledger.md`).
+/// Beginning of the file. The last byte is the version of the format (`docs/internals/formats/ledger.md`).
 const MAGIC: [u8; 8] = *b"cairnml\x01";
 /// The version while the reserved range is in use. A successor that knows only the first would lose its content unnoticed.
 const WITH_RESERVED: u8 = 2;

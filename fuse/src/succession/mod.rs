@@ -1,4 +1,4 @@
-//! A mount that outlives its process (`docs/decisions/0041-successors.md`).
+//! A mount that outlives its process (`docs/internals/decisions/0041-successors.md`).
 //!
 //! The kernel's mount lasts while any process has its device open. What only the mount's process knows is in its [`ledger`],
 //! a file in memory that is always current. A *successor* that gets both files goes on serving ([`resume`]). So a crash and

@@ -1,4 +1,4 @@
-//! Answers repeated questions about a path from inode leases (`docs/decisions/0023-inode-leases.md`).
+//! Answers repeated questions about a path from inode leases (`docs/internals/decisions/0023-inode-leases.md`).
 //!
 //! Leasing a path takes a query for each of its names, and delays their next change. So only paths are leased that are asked for
 //! again and again, and by a connection of their own: the gateway's other queries take no lease.

@@ -2,7 +2,8 @@
 //!
 //! [`certificate`] reads certificates and [`signer`] makes them, also for an authority that is kept offline. The other modules
 //! are the decisions of a leader whose cluster keeps its authority. They take a view of the store and the time, and return a
-//! reply with the change that has to be in the log before it is sent. `docs/decisions/0035-authority.md` says why.
+//! reply with the change that has to be in the log before it is sent. `docs/internals/decisions/0035-authority.md`
+//! says why.
 
 pub mod administration;
 pub mod adoption;

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-/// A table of the store. Keys and values are described in `docs/formats/store.md`.
+/// A table of the store. Keys and values are described in `docs/internals/formats/store.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Table {

@@ -1,4 +1,5 @@
-//! The gate for all that deletes or cuts bytes that a file may need (`docs/decisions/0045-proof-before-destruction.md`).
+//! The gate for all that deletes or cuts bytes that a file may need
+//! (`docs/internals/decisions/0045-proof-before-destruction.md`).
 //!
 //! The gate takes no time and no address as input: neither a long silence nor another datanode in a holder's place says
 //! what that holder has.

@@ -1,4 +1,4 @@
-//! Compares a datanode's inventory with the chunk records (`docs/protocols.md`, section 4).
+//! Compares a datanode's inventory with the chunk records (`docs/internals/protocols/datanodes.md`).
 
 use std::collections::BTreeMap;
 

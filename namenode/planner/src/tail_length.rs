@@ -1,4 +1,4 @@
-//! The length at which the leader seals a chunk with a tail (`docs/decisions/0030-tails.md`).
+//! The length at which the leader seals a chunk with a tail (`docs/internals/decisions/0030-tails.md`).
 
 /// What a datanode says about its replica, once it takes no more bytes and has synced the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

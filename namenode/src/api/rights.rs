@@ -1,8 +1,8 @@
 //! The right that each call needs. The matches have no wildcard, so each new call needs a decision. For a mutation, it is
 //! made in [`cairn_proto::mutation_properties`].
 //!
-//! `docs/rights-by-call.md` prints this table, and a cluster test compares the two. File permissions and the confinement to a
-//! directory are checked afterwards, by the state machine.
+//! `docs/internals/rights-by-call.md` prints this table, and a cluster test compares the two. File permissions and
+//! the confinement to a directory are checked afterwards, by the state machine.
 
 use cairn_authority::machine_of;
 use cairn_host::tls::peer::PeerIdentity;

@@ -4,7 +4,7 @@
 //! The leader recalls a directory that does not exist. Clients of every version answer a recall that they do not know
 //! with a return, which takes its place behind their earlier delegated operations; and they record no commit while a
 //! return is pending. So whenever a return is applied, all that its client has synced is applied, too. No delegation
-//! ends, and the log needs no command for this. `docs/decisions/0020-snapshots.md` has the reasons.
+//! ends, and the log needs no command for this. `docs/internals/decisions/0020-snapshots.md` has the reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The Raft log on disk: segments of framed records, one writer, one fsync for many appends.
 //!
 //! This module is independent of the Raft library: a record is an index, a term and opaque bytes.
-//! `docs/formats/raft-log.md` describes the files. Callers may rely on these guarantees:
+//! `docs/internals/formats/raft-log.md` describes the files. Callers may rely on these guarantees:
 //!
 //! - an appended record is readable at once, and on disk when its callback runs;
 //! - writes happen in the order of the calls, those of votes included;

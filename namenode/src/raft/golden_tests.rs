@@ -1,7 +1,8 @@
 //! The bytes of everything that namenodes exchange or store in the Raft library's own types.
 //!
 //! Postcard writes neither names nor numbers of fields, so a version of the library that adds or moves one cannot talk
-//! to the releases. These bytes are those of all releases, and never change; `docs/formats/raft-log.md` explains them.
+//! to the releases. These bytes are those of all releases, and never change; `docs/internals/formats/raft-log.md`
+//! explains them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

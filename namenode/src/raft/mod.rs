@@ -1,6 +1,6 @@
 //! The Raft group of namenodes. Only this folder uses the Raft library; other code sees a [`RaftHandle`].
 //!
-//! Version and pitfalls of the library: `docs/decisions/0001-raft-library.md`.
+//! Version and pitfalls of the library: `docs/internals/decisions/0001-raft-library.md`.
 
 mod append_link;
 mod append_stream;

@@ -3,7 +3,8 @@
 //! The planners of `cairn_planner` are pure; this module executes their plans. A *round* reads some chunk records, has each job
 //! evaluate them, and has the jobs send *orders* to datanodes (seal, copy, delete) or *proposals* to the log. The answer to an
 //! order leads to a proposal, and every proposal to a new reading of its chunk. No operation is assumed to have succeeded.
-//! `docs/decisions/0003-planner-and-executor.md` says why, and `docs/tour.md` follows a killed datanode.
+//! `docs/internals/decisions/0003-planner-and-executor.md` says why, and `docs/internals/tour.md` follows a killed
+//! datanode.
 //!
 //! Each folder imports only those above it in this table:
 //!

@@ -2,7 +2,7 @@
 //!
 //! redb has checksums of its pages, but verifies them only during a repair: a bit that flips on the disk
 //! later would cause a wrong answer, or spread with a snapshot. So a page with the CRC-32Cs of the next 1,020
-//! pages precedes them, and reading a page that does not match is an error (`docs/formats/store.md`).
+//! pages precedes them, and reading a page that does not match is an error (`docs/internals/formats/store.md`).
 //!
 //! Checksums reach the disk with the sync that makes their pages durable. After a crash, pages written since
 //! the last sync may be on the disk without their checksums. They are never read, since redb does not

@@ -37,7 +37,7 @@ simulate() { "$CARGO_TARGET_DIR/debug/cairn-sim" "$@" --jobs "$jobs"; }
 # Runs the part of the gate that the manual names for a patch. That saves minutes if it still finds the bug.
 simulate_listed() {
     local listed
-    listed=$(sed -n "s/^| .$1. |.*| \(.*\) |\$/\1/p" "$root/docs/decisions/0009-simulation.md" | tr -d '`')
+    listed=$(sed -n "s/^| .$1. |.*| \(.*\) |\$/\1/p" "$root/docs/internals/decisions/0009-simulation.md" | tr -d '`')
     if [ -n "${SEEDS:-}" ] || [ -z "$listed" ]; then return 0; fi
     case $listed in
         seed\ *) simulate --seeds 0..10 ;;

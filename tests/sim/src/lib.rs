@@ -3,7 +3,7 @@
 //! The code that ships - namespace, Raft, log, store, sessions, planners, chunk stores, heartbeats, client
 //! library - runs on simulated [machines](machine) with a simulated [network] and disks, under a [plan] of
 //! faults. [Clients](client) run random operations and check every result; at the end the [invariants] are
-//! checked. Two runs of a seed are the same, to the last event. `docs/decisions/0009-simulation.md` lists
+//! checked. Two runs of a seed are the same, to the last event. `docs/internals/decisions/0009-simulation.md` lists
 //! what is simulated and what is not. In [scenarios], a script takes the place of the plan and the clients.
 
 pub mod aging;

@@ -2,7 +2,8 @@
 //!
 //! The memory is divided into segments. Records are appended to one segment at a time, and a segment is used again when all
 //! its records are released. The store of a single byte, the record's state, makes a complete record visible or releases
-//! it. So a kill tears no record, and a wrong checksum means that the memory is damaged (`docs/formats/ledger.md`).
+//! it. So a kill tears no record, and a wrong checksum means that the memory is damaged
+//! (`docs/internals/formats/ledger.md`).
 
 use std::ops::Range;
 use std::sync::Arc;

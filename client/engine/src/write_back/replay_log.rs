@@ -2,7 +2,7 @@
 //!
 //! A change is logged under the lock that orders it, before it is acknowledged. A mutation that stores changes is logged
 //! before it is sent, and its outcome releases them before the namenodes may forget that outcome. So a successor can tell of
-//! each change whether it was applied (`docs/protocols.md`, "Successors").
+//! each change whether it was applied (`docs/internals/protocols/successors.md`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -1,5 +1,5 @@
 //! Confinement of a caller to one directory, to what one user can reach, or both
-//! (`docs/decisions/0042-confined-certificates.md`).
+//! (`docs/internals/decisions/0042-confined-certificates.md`).
 //!
 //! The directory is named by its path, and each request is judged by the state that it meets. A view tells whether its
 //! reader is confined. This file finds the position of an inode; [`way`] checks the steps of a path, and [`requests`]

@@ -1,7 +1,7 @@
 //! What commands leave for the leader to do to the extents of a file, and the steps in which it does that.
 //!
 //! A step relabels chunks after a change of policy, frees stale extents, and then moves those that were written since
-//! back into layer 0. `docs/decisions/0034-backlogs.md` says why.
+//! back into layer 0. `docs/internals/decisions/0034-backlogs.md` says why.
 
 use std::ops::ControlFlow;
 

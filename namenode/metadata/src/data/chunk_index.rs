@@ -2,7 +2,7 @@
 //! that may need work, a digest of each datanode's replicas, and sums.
 //!
 //! Every change of a record passes through `follow`. A state that was made without the index gets it in steps, in the
-//! order of chunk ids. `docs/decisions/0031-chunk-index.md` says why.
+//! order of chunk ids. `docs/internals/decisions/0031-chunk-index.md` says why.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -2,7 +2,7 @@
 //!
 //! A *fragment* is a range of a file whose bytes follow each other in one chunk: one extent, or several that a snapshot
 //! keeps apart. Where two fragments meet, there is a *seam*, which costs a reader a request. A defragmentation has to remove a seam
-//! for each so many bytes that it copies, and makes none. `docs/decisions/0039-defragmentation.md` says why.
+//! for each so many bytes that it copies, and makes none. `docs/internals/decisions/0039-defragmentation.md` says why.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

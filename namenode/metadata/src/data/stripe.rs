@@ -1,5 +1,5 @@
 //! Stripes in the state machine: chunks that need one replica each, because parity computed from them restores those that
-//! are lost (`docs/decisions/0027-erasure-coding.md`).
+//! are lost (`docs/internals/decisions/0027-erasure-coding.md`).
 //!
 //! A chunk keeps its content and its place in files when it becomes a part of a stripe. So no file changes, and readers
 //! notice nothing.

@@ -1,5 +1,5 @@
 //! Tails: bytes that continue a file in an open chunk, and that only its datanodes know of
-//! (`docs/decisions/0030-tails.md`).
+//! (`docs/internals/decisions/0030-tails.md`).
 //!
 //! A tail ends with its writer's next commit, or with the seal of its chunk, which commits it. Until then, every other
 //! request for the file's size or content has to wait, while the leader has the chunk sealed.

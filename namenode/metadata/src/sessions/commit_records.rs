@@ -1,5 +1,5 @@
 //! Finds the sessions whose synced writes the namespace may lack, because their commits are only on record at the
-//! datanodes (`docs/decisions/0025-commit-records.md`).
+//! datanodes (`docs/internals/decisions/0025-commit-records.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -5,7 +5,7 @@
 //! mirror's id, so that this holds for access by number, too. Promotion deletes the mirror's record and nothing else:
 //! ids are never used again.
 //!
-//! `docs/decisions/0028-mirrors.md` gives the reasons.
+//! `docs/internals/decisions/0028-mirrors.md` gives the reasons.
 
 use std::ops::ControlFlow;
 

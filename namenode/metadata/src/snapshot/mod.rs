@@ -7,7 +7,7 @@
 //! once; the records kept for it are purged in steps ([`purge`], [`history_index`]). The kept records also tell where two snapshots
 //! differ ([`changed`]). A [`mirror`] is a directory that shows one of its snapshots. A [`lock`] keeps one until a certain time.
 //!
-//! `docs/decisions/0020-snapshots.md` gives the reasons.
+//! `docs/internals/decisions/0020-snapshots.md` gives the reasons.
 
 pub(crate) mod changed;
 pub(crate) mod copy_on_write;

@@ -1,4 +1,4 @@
-//! Decides how long a user's next reply waits for the sake of other users (`docs/decisions/0036-users.md`).
+//! Decides how long a user's next reply waits for the sake of other users (`docs/internals/decisions/0036-users.md`).
 //!
 //! Each call has a cost: an estimate of the time that the leader spends on it. While a much lighter user is at work, a user's
 //! costs may take only a part of the time. Otherwise nobody waits.

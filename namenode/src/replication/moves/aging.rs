@@ -1,4 +1,5 @@
-//! Proposes the review of chunks whose files have aged or changed their policy (`docs/decisions/0048-storage-classes.md`).
+//! Proposes the review of chunks whose files have aged or changed their policy
+//! (`docs/internals/decisions/0048-storage-classes.md`).
 //!
 //! The state machine lists them by due date and decides their tier, so the leader only sets the pace.
 

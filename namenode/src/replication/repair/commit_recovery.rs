@@ -1,6 +1,6 @@
 //! Reads the commit records of a silent client from the datanodes, before its session expires or loses anything.
 //!
-//! `docs/decisions/0025-commit-records.md` has the reasons.
+//! `docs/internals/decisions/0025-commit-records.md` has the reasons.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Seals the chunks of tails that requests wait for, which commits these (`docs/decisions/0030-tails.md`).
+//! Seals the chunks of tails that requests wait for, which commits these (`docs/internals/decisions/0030-tails.md`).
 //!
 //! The waiting requests drive this: each repeats its call until the tail is gone.
 

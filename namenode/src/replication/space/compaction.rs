@@ -4,7 +4,7 @@
 //! chunk (`BeginCompaction`), have datanodes gather its replicas (`GatherReplica`, then `AddReplica`), and
 //! move the extents to it (`SwapExtents`). If a step fails, the run ends: moved extents stay, a new chunk
 //! without live bytes is garbage, and the old chunks become candidates again.
-//! `docs/decisions/0010-compaction.md` says why.
+//! `docs/internals/decisions/0010-compaction.md` says why.
 
 mod defragmentation;
 mod gathering;

@@ -1,4 +1,4 @@
-//! Published bytes that only the datanodes know of (`docs/decisions/0030-tails.md`).
+//! Published bytes that only the datanodes know of (`docs/internals/decisions/0030-tails.md`).
 
 use cairn_engine::ErrorCode;
 

@@ -1,5 +1,5 @@
 //! A process that goes on where another has ended: it replays what that one has acknowledged, and takes over the open
-//! files and the locks of its sessions (`docs/protocols.md`, "Successors").
+//! files and the locks of its sessions (`docs/internals/protocols/successors.md`).
 
 mod replay;
 #[cfg(test)]

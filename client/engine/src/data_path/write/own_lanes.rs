@@ -1,4 +1,4 @@
-//! The lanes of one file while it is written sequentially (`docs/decisions/0040-wide-streams.md`).
+//! The lanes of one file while it is written sequentially (`docs/internals/decisions/0040-wide-streams.md`).
 //!
 //! The file is cut into *runs*. A run stays in the lane of the one before it for as long as that lane keeps up, so that
 //! they become one extent. Otherwise it goes to the lane with the smallest backlog, or to one more.

@@ -1,4 +1,5 @@
-//! A flush in one trip down the write chain, for the only writer of a file that grows (`docs/decisions/0030-tails.md`).
+//! A flush in one trip down the write chain, for the only writer of a file that grows
+//! (`docs/internals/decisions/0030-tails.md`).
 //!
 //! A commit tells the namenodes that the rest of its chunk continues the file. From then on, bytes are visible as soon as
 //! all replicas have them: the leader seals the chunk before it answers a reader.

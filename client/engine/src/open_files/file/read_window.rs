@@ -1,4 +1,5 @@
-//! Reading ahead of a sequential reader, from several datanodes at once (`docs/decisions/0040-wide-streams.md`).
+//! Reading ahead of a sequential reader, from several datanodes at once
+//! (`docs/internals/decisions/0040-wide-streams.md`).
 //!
 //! A [`super::stream`] keeps one near datanode busy by itself. Its window adds the next bytes on *other* datanodes, and more
 //! bytes from one that is far away. The window of a mount's descriptor is *eager*: it does all the reading ahead. What a window

@@ -1,4 +1,4 @@
-//! Removed names: what the trash keeps after `Unlink` and `Rmdir` (`docs/decisions/0049-removed-names.md`).
+//! Removed names: what the trash keeps after `Unlink` and `Rmdir` (`docs/internals/decisions/0049-removed-names.md`).
 //!
 //! The removal itself is the usual one. It leaves a record under the former path, outside of the namespace. That of a
 //! directory has all its attributes. Any other leads to its inode, which is *retained* instead of deleted.

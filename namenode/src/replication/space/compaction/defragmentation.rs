@@ -1,4 +1,5 @@
-//! Defragmentations: runs whose pieces are the fragments of a file, in the order of the file (`docs/decisions/0039-defragmentation.md`).
+//! Defragmentations: runs whose pieces are the fragments of a file, in the order of the file
+//! (`docs/internals/decisions/0039-defragmentation.md`).
 
 use std::collections::BTreeMap;
 

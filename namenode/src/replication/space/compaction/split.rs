@@ -1,4 +1,5 @@
-//! Splits: runs that move the files of one tier out of a divided chunk (`docs/decisions/0048-storage-classes.md`).
+//! Splits: runs that move the files of one tier out of a divided chunk
+//! (`docs/internals/decisions/0048-storage-classes.md`).
 
 use cairn_metadata::aging::Split;
 

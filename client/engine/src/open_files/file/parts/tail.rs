@@ -1,4 +1,4 @@
-//! What the only writer of a growing file knows about its tail (`docs/decisions/0030-tails.md`).
+//! What the only writer of a growing file knows about its tail (`docs/internals/decisions/0030-tails.md`).
 
 use std::sync::Arc;
 use std::time::Duration;
