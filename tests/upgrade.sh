@@ -21,5 +21,5 @@ fi
 
 for program do
     echo "upgrade from $program"
-    CAIRN_RELEASED=$program cargo test --workspace --test cluster -- upgrade::a_released_cluster storage_classes::released
+    CAIRN_RELEASED=$program cargo test --workspace --test cluster -- upgrade::a_released_cluster mixed_namenodes storage_classes::released
 done

@@ -58,7 +58,7 @@ cairn_ops::settings! {
         max_connections: usize = 4096, "";
         /// Memory for the store's cache, in bytes.
         cache_bytes: usize = 256 << 20, "bytes";
-        /// Minimum and maximum election timeout, in milliseconds. The maximum is also the leader's lease and has to exceed the round trip between namenodes; the minimum is at least twice `heartbeat_ms`. Use the same values on all namenodes.
+        /// Minimum and maximum election timeout, in milliseconds. The maximum is also the leader's lease and has to exceed the round trip between namenodes; the minimum is at least twice `heartbeat_ms`. Whatever the values, a follower waits at least 1.2 s for a silent leader. Use the same values on all namenodes.
         election_timeout_ms: (u64, u64) = (150, 300), "ms";
         /// Interval of the leader's heartbeats to the other namenodes, in milliseconds.
         heartbeat_ms: u64 = 50, "ms";

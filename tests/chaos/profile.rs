@@ -90,7 +90,7 @@ impl Profile {
             Profile::Chaos => owned(&["--dead-after", "3", "--session-lease", LEASE, "--chunk-size", "4M"]),
             Profile::Endurance(storage) => {
                 let chunk_size = storage.chunk_bytes.to_string();
-                owned(&["--election-timeout", "1.2", "--session-lease", "10", "--chunk-size", &chunk_size])
+                owned(&["--session-lease", "10", "--chunk-size", &chunk_size])
             }
         }
     }

@@ -53,6 +53,7 @@ mod membership;
 mod memory;
 mod metadata_backup;
 mod mirror;
+mod mixed_namenodes;
 mod mount_command;
 mod mount_rules;
 mod mounted_paths;

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -29,24 +29,43 @@ struct Place {
 }
 
 /// Three namenodes and no datanode.
-struct Group {
+pub struct Group {
     dir: tempfile::TempDir,
     /// For each namenode, the port it listens on and the port of its relay.
     ports: Vec<(u16, u16)>,
     places: Arc<[Place; 3]>,
     processes: [Option<Child>; 3],
-    flags: &'static [&'static str],
+    /// The program with which each one starts.
+    pub programs: [PathBuf; 3],
+    flags: Vec<String>,
 }
 
 impl Group {
     /// Starts the namenodes. Each has its own link with a one-way latency of `away_ms`.
-    fn start(away_ms: u64, flags: &'static [&'static str]) -> Group {
+    fn start(away_ms: u64, flags: &[&str]) -> Group {
+        let mut group = Group::new(away_ms, Path::new(env!("CARGO_BIN_EXE_cairn")));
+        group.flags.extend(flags.iter().map(ToString::to_string));
+        (0..3).for_each(|at| group.run(at));
+        group
+    }
+
+    /// Starts the namenodes without latency, with a program of another version and this configuration.
+    pub fn start_by(program: &Path, config: &str) -> Group {
+        let mut group = Group::new(0, program);
+        let path = group.dir.path().join("namenode.toml");
+        fs::write(&path, config).expect("a configuration");
+        group.flags.extend(["--config".into(), path.display().to_string()]);
+        (0..3).for_each(|at| group.run(at));
+        group
+    }
+
+    fn new(away_ms: u64, program: &Path) -> Group {
         // Linux shares the CPU among sessions, and each node of a local cluster has its own. In the session of all tests,
         // the relays and namenodes would starve for longer than an election timeout.
         let _ = nix::unistd::setsid();
         prefer_session_of(std::process::id());
 
-        // A vote needs an fsync, which takes longer than an election timeout while other tests write large files.
+        // While other tests write large files, an fsync would take longer than the latencies that are the subject here.
         let dir = tempfile::tempdir().expect("a temporary directory");
         let _ = mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), None::<&str>);
 
@@ -65,30 +84,39 @@ impl Group {
             });
             (own, seen)
         });
-        let mut group = Group { dir, ports: ports.collect(), places, processes: [const { None }; 3], flags };
-        (0..3).for_each(|at| group.run(at));
-        group
+        let programs = std::array::from_fn(|_| program.to_owned());
+        Group {
+            dir,
+            ports: ports.collect(),
+            places,
+            processes: [const { None }; 3],
+            programs,
+            flags: Vec::new(),
+        }
     }
 
     fn log(&self, at: usize) -> PathBuf {
         self.dir.path().join(format!("{at}.log"))
     }
 
-    fn log_text(&self, at: usize) -> String {
+    pub fn log_text(&self, at: usize) -> String {
         fs::read_to_string(self.log(at)).unwrap_or_default()
     }
 
-    fn logs(&self) -> String {
+    pub fn logs(&self) -> String {
         (0..3).map(|at| self.log_text(at)).collect()
     }
 
-    fn addresses(&self) -> String {
-        let all: Vec<String> = self.ports.iter().map(|(_, seen)| format!("127.0.0.1:{seen}")).collect();
-        all.join(",")
+    pub fn address(&self, at: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[at].1)
     }
 
-    fn cairn(&self) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    fn addresses(&self) -> String {
+        [0, 1, 2].map(|at| self.address(at)).join(",")
+    }
+
+    fn command_of(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
         command.env("XDG_STATE_HOME", self.dir.path()).env("HOME", self.dir.path()).stdin(Stdio::null());
         for name in ["CAIRN_CONFIG", "CAIRN_NAMENODES", "CAIRN_TLS", "RUST_LOG"] {
             command.env_remove(name);
@@ -96,13 +124,13 @@ impl Group {
         command
     }
 
-    fn run(&mut self, at: usize) {
+    pub fn run(&mut self, at: usize) {
         let (own, seen) = self.ports[at];
         let log = File::options().create(true).append(true).open(self.log(at)).expect("a log");
-        let mut command = self.cairn();
+        let mut command = self.command_of(&self.programs[at]);
         command.arg("namenode").arg("--dir").arg(self.dir.path().join(format!("nn{at}")));
         command.args(["--listen", &format!("127.0.0.1:{own}"), "--advertise", &format!("127.0.0.1:{seen}")]);
-        command.args(["--peers", &self.addresses()]).args(self.flags).stdout(Stdio::null()).stderr(log);
+        command.args(["--peers", &self.addresses()]).args(&self.flags).stdout(Stdio::null()).stderr(log);
         // SAFETY: setsid and prctl are async-signal-safe and touch no memory of the parent.
         unsafe {
             command.pre_exec(|| {
@@ -116,27 +144,36 @@ impl Group {
         self.processes[at] = Some(process);
     }
 
-    fn kill(&mut self, at: usize) {
+    pub fn kill(&mut self, at: usize) {
         if let Some(mut process) = self.processes[at].take() {
             process.kill().and_then(|()| process.wait()).expect("it ends");
         }
     }
 
-    fn client(&self, args: &[&str]) -> Output {
-        let mut command = self.cairn();
+    /// Removes the data of a namenode that is down.
+    pub fn wipe(&self, at: usize) {
+        fs::remove_dir_all(self.dir.path().join(format!("nn{at}"))).expect("its directory");
+    }
+
+    pub fn status(&self) -> Option<Value> {
+        serde_json::from_slice(&self.client(&["status", "--json"]).stdout).ok()
+    }
+
+    pub fn client(&self, args: &[&str]) -> Output {
+        let mut command = self.command_of(Path::new(env!("CARGO_BIN_EXE_cairn")));
         command.args(["--namenodes", &self.addresses(), "--timeout", "20"]).args(args);
         command.output().expect("cairn starts")
     }
 
     #[track_caller]
-    fn ok(&self, args: &[&str]) {
+    pub fn ok(&self, args: &[&str]) {
         let output = self.client(args);
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "cairn {args:?}: {printed}\n{}", self.logs());
     }
 
     #[track_caller]
-    fn until<T>(&self, what: &str, poll: impl Fn() -> Option<T>) -> T {
+    pub fn until<T>(&self, what: &str, poll: impl Fn() -> Option<T>) -> T {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(found) = poll() {
@@ -149,10 +186,10 @@ impl Group {
 
     /// Waits for a leader that satisfies `wanted`.
     #[track_caller]
-    fn leader(&self, wanted: impl Fn(usize) -> bool) -> usize {
+    pub fn leader(&self, wanted: impl Fn(usize) -> bool) -> usize {
         let poll = || {
             let wanted = &wanted;
-            let status: Value = serde_json::from_slice(&self.client(&["status", "--json"]).stdout).ok()?;
+            let status = self.status()?;
             let leader = status["namenodes"].as_array()?.iter().find(|node| node["leader"] == true)?;
             let address = leader["address"].as_str()?.to_owned();
             let at = self.ports.iter().position(|(_, seen)| address.ends_with(&format!(":{seen}")))?;
@@ -254,8 +291,7 @@ fn a_leader_behind_a_slow_link_serves_and_one_behind_a_useless_link_hands_over()
 
 #[test]
 fn a_namenode_that_is_down_is_reported_once_and_once_when_it_is_back() {
-    // Only the log of one leader is read, so a busy machine must not depose it.
-    let mut group = Group::start(0, &["--election-timeout", "3"]);
+    let mut group = Group::start(0, &[]);
     let leader = group.leader(|_| true);
     let down = (leader + 1) % 3;
     let before = group.log_text(leader).lines().count();

@@ -24,9 +24,6 @@ const LOG_LINES: usize = 20;
 /// Time after which a test fails if the cluster has not reached an expected state.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Election timeout in seconds. With the default, a busy machine causes elections that no test has asked for.
-pub const ELECTION_TIMEOUT: &str = "1.2";
-
 /// Returns whether all clusters use TLS: `CAIRN_TEST_TLS=1` runs all tests that way.
 pub fn over_tls() -> bool {
     std::env::var_os("CAIRN_TEST_TLS").is_some_and(|value| !value.is_empty() && value != "0")
@@ -68,8 +65,6 @@ impl Cluster {
         }
         if !args.contains(&"--namenodes") {
             up.extend(["--namenodes", "1"]);
-        } else if !args.windows(2).any(|pair| pair == ["--namenodes", "1"]) {
-            up.extend(["--election-timeout", ELECTION_TIMEOUT]);
         }
         // Tests of a gateway add one (`hdfs::client::Gateway`, `s3::client::Gateway`).
         up.extend(["--no-hdfs", "--no-s3"]);
@@ -117,13 +112,6 @@ impl Cluster {
         };
         let tar = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(cluster.dir.path()).status();
         assert!(tar.expect("tar starts").success());
-
-        // `cluster up` keeps the options with which a cluster was made, and these were the defaults.
-        let path = cluster.dir().join("cluster.json");
-        let mut stored: Value = serde_json::from_slice(&fs::read(&path).expect("its options")).expect("JSON");
-        let seconds: f64 = ELECTION_TIMEOUT.parse().expect("a number");
-        stored["shape"]["election_timeout_ms"] = ((seconds * 1000.0) as u64).into();
-        fs::write(&path, stored.to_string()).expect("its options");
 
         let mut up = vec!["up"];
         up.extend(args);

@@ -217,7 +217,7 @@ impl Member {
             proposer.clone(),
             alarm.clone(),
         );
-        let mut tasks = vec![
+        let tasks = vec![
             alarm.spawn("the task that deletes files without names", deleting),
             alarm.spawn("the task that takes over and hands over", leader.watch()),
             alarm.spawn("the task that compares the clocks", comparing),
@@ -231,8 +231,7 @@ impl Member {
         ];
         if is_new {
             // The namenode that forms the group is campaigning, and several candidates would split the votes.
-            let campaigning = group.campaign_after(FIRST_CAMPAIGN_DELAY);
-            tasks.push(alarm.spawn("the task that allows this namenode to campaign", campaigning));
+            group.postpone_campaign(FIRST_CAMPAIGN_DELAY);
         }
         tracing::info!(id = identity.id, cluster = %identity.cluster_id, "namenode is a member of the group");
         let disk = config.disk.clone();
@@ -485,8 +484,7 @@ impl LeaderTasks {
         readable?;
         self.log_clock.resume(&self.meta()?);
         self.leases.lead();
-        // A leader that was restarted may lead on in the same term, and does not know how much of its log it
-        // had acknowledged. Once a new entry is applied, all of that is.
+        // The library's own first entry has no time. This one moves the log time past the outage.
         let nothing = self.log_clock.entry(Vec::new());
         let applied = self.group.write(Bytes::from(nothing.encode_to_vec())).await?;
         applied.await?;

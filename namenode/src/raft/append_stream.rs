@@ -2,16 +2,16 @@
 
 use futures::{Stream, StreamExt, stream};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::Instant;
 
 use super::append_link::AppendLink;
 use super::append_window::AppendWindow;
 use super::commit_position::{next_merged, pace_commits};
-use super::network::Peer;
+use super::network::{Peer, garbled};
 use super::types::Types;
 
-type Outcome = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Outcome = Result<AppendResult<Types>, RPCError<Types>>;
 
 struct AppendStream<'a, R> {
     peer: &'a mut Peer,
@@ -39,7 +39,7 @@ pub fn send_all<'a>(
 
 impl<R: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, R> {
     /// Returns `None` when the library has no more requests, and all are answered.
-    async fn next_result(&mut self) -> Result<Option<StreamAppendResult<Types>>, RPCError<Types>> {
+    async fn next_result(&mut self) -> Result<Option<AppendResult<Types>>, RPCError<Types>> {
         loop {
             let Some((link, deadline)) = self.link.as_mut().zip(self.window.deadline()) else {
                 let Some(request) = next_merged(&mut self.requests).await else { return Ok(None) };
@@ -62,13 +62,11 @@ impl<R: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendStream<'_, R> 
                 }
             };
 
-            let result = self.window.record_answer(answer, Instant::now());
+            let range = self.window.record_answer(Instant::now());
             if let Some(idle) = self.link.take_if(|_| self.window.deadline().is_none()) {
                 self.peer.keep_link(idle);
             }
-            if result.is_some() {
-                return Ok(result);
-            }
+            return range.result(answer).map(Some).map_err(garbled);
         }
     }
 

@@ -6,10 +6,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
-use super::types::{LogId, Types};
+use super::types::Types;
+use super::wire::AppendRange;
 
 /// Maximum number of requests in flight to one member.
 pub const MAX_IN_FLIGHT: usize = 8;
@@ -27,9 +28,7 @@ pub struct AppendWindow(VecDeque<InFlight>);
 
 #[derive(Debug)]
 struct InFlight {
-    previous: Option<LogId>,
-    /// The same as `previous` if it has no entries.
-    last: Option<LogId>,
+    range: AppendRange,
     bytes: usize,
     /// When it was sent, or when the one before it was answered.
     since: Instant,
@@ -39,15 +38,14 @@ impl AppendWindow {
     /// Records a request of so many encoded bytes.
     pub fn record_request(&mut self, request: &AppendEntriesRequest<Types>, bytes: usize, now: Instant) {
         assert!(self.0.len() < MAX_IN_FLIGHT, "a request is sent only if there is room");
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        self.0.push_back(InFlight { previous: request.prev_log_id, last, bytes, since: now });
+        self.0.push_back(InFlight { range: AppendRange::of(request), bytes, since: now });
     }
 
     /// Returns the index with which a further request would begin, if one is in flight and there is room.
     pub fn next_index(&self) -> Option<u64> {
         let bytes: usize = self.0.iter().map(|sent| sent.bytes).sum();
         let has_room = self.0.len() < MAX_IN_FLIGHT && bytes < FULL_BYTES;
-        self.0.back().filter(|_| has_room).map(|newest| newest.last.next_index())
+        self.0.back().filter(|_| has_room).map(|newest| newest.range.last.next_index())
     }
 
     /// Returns when the next answer is overdue; `None`: nothing is in flight.
@@ -57,28 +55,18 @@ impl AppendWindow {
         Some(oldest.since + APPEND_TIMEOUT + Duration::from_millis(way_ms))
     }
 
-    /// Records the next answer, and returns what the library may learn from it.
-    ///
-    /// The library matches answers to requests by their last entry. It would take a success for that of a following request
-    /// without entries, and extend the leader's lease to when that was sent. So only the later answer counts.
-    pub fn record_answer(
-        &mut self,
-        answer: AppendEntriesResponse<Types>,
-        now: Instant,
-    ) -> Option<StreamAppendResult<Types>> {
+    /// Records the next answer, and returns the range of the request that it is for.
+    pub fn record_answer(&mut self, now: Instant) -> AppendRange {
         let answered = self.0.pop_front().expect("an answer is awaited only for a request");
-        let result = answer.into_stream_result(answered.previous, answered.last);
-
-        let Some(next) = self.0.front_mut() else { return Some(result) };
-        next.since = now;
-        (result.is_err() || next.last != answered.last).then_some(result)
+        if let Some(next) = self.0.front_mut() {
+            next.since = now;
+        }
+        answered.range
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::raft::StreamAppendError;
-
     use super::super::commit_position::tests::{id, request};
     use super::*;
 
@@ -92,18 +80,10 @@ mod tests {
     fn each_answer_acknowledges_only_its_own_request() {
         let (mut window, now) = (window(&[request(1, 2), request(3, 1), request(4, 1)]), Instant::now());
 
-        assert_eq!(window.record_answer(AppendEntriesResponse::Success, now), Some(Ok(Some(id(3)))));
+        assert_eq!(window.record_answer(now).last, Some(id(3)));
         assert_eq!(window.next_index(), Some(6));
-        let conflict = Err(StreamAppendError::Conflict(id(3)));
-        assert_eq!(window.record_answer(AppendEntriesResponse::Conflict, now), Some(conflict));
-    }
-
-    #[test]
-    fn an_answer_does_not_extend_the_lease_to_a_later_request_without_entries() {
-        let (mut window, now) = (window(&[request(1, 1), request(2, 0)]), Instant::now());
-
-        assert_eq!(window.record_answer(AppendEntriesResponse::Success, now), None);
-        assert_eq!(window.record_answer(AppendEntriesResponse::Success, now), Some(Ok(Some(id(2)))));
+        assert_eq!(window.record_answer(now).previous, Some(id(3)));
+        assert_eq!(window.record_answer(now).last, Some(id(5)));
         assert_eq!(window.deadline(), None);
     }
 
@@ -123,7 +103,7 @@ mod tests {
         window.record_request(&request(2, 1), 2 << 20, Instant::now());
 
         let answered = Instant::now() + Duration::from_secs(4);
-        window.record_answer(AppendEntriesResponse::Success, answered);
+        window.record_answer(answered);
         assert_eq!(window.deadline(), Some(answered + APPEND_TIMEOUT + Duration::from_secs(64)));
     }
 }

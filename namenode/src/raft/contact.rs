@@ -29,6 +29,8 @@ struct State {
     failures: Mutex<BTreeMap<u64, String>>,
     /// The members that are sent a snapshot, and this one while it installs one.
     receivers: Mutex<BTreeMap<u64, Weak<()>>>,
+    /// The members that are asked for their vote.
+    asked: Mutex<BTreeMap<u64, Weak<()>>>,
     /// Time of the last message from a leader.
     leader: Mutex<Option<Instant>>,
     /// The last term in which this namenode stepped down.
@@ -45,6 +47,7 @@ impl Contact {
             disks: Mutex::default(),
             failures: Mutex::default(),
             receivers: Mutex::default(),
+            asked: Mutex::default(),
             leader: Mutex::default(),
             stopped: AtomicU64::default(),
         }))
@@ -102,6 +105,18 @@ impl Contact {
     /// Whether a member is marked as busy with a snapshot.
     pub fn is_busy_with_snapshot(&self, member: u64) -> bool {
         self.0.receivers.lock().get(&member).is_some_and(|mark| mark.strong_count() > 0)
+    }
+
+    /// Marks a member as asked for its vote, until the result is dropped.
+    pub fn ask_for_vote(&self, member: u64) -> Arc<()> {
+        let mark = Arc::new(());
+        self.0.asked.lock().insert(member, Arc::downgrade(&mark));
+        mark
+    }
+
+    /// Whether a member is marked as asked for its vote.
+    pub fn is_asked_for_vote(&self, member: u64) -> bool {
+        self.0.asked.lock().get(&member).is_some_and(|mark| mark.strong_count() > 0)
     }
 
     /// Records that a leader sent a message.

@@ -6,8 +6,7 @@
 
 use openraft::raft::AppendEntriesRequest;
 
-use super::network::decode;
-use super::types::{Entry, LogId, Types, Vote, position, to_entry};
+use super::types::{Entry, LogId, Types, position, saved_vote, to_entry};
 use crate::log::Log;
 
 /// What this namenode has recorded. `term` must not have been read before `applied`.
@@ -22,7 +21,7 @@ impl History<'_> {
     pub fn contradiction(&self, request: &AppendEntriesRequest<Types>) -> Option<String> {
         // Election safety: a term has one leader.
         let leader = &request.vote.leader_id;
-        if let Some(own) = self.log.vote().and_then(|bytes| decode::<Vote>(&bytes).ok())
+        if let Ok(Some(own)) = saved_vote(self.log)
             && own.is_committed()
             && own.leader_id.term == leader.term
             && own.leader_id.voted_for != leader.voted_for
@@ -85,8 +84,8 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::super::log_storage::flushed;
-    use super::super::network::encode;
-    use super::super::types::{Proposal, log_id, to_record};
+    use super::super::types::{Proposal, Vote, log_id, to_record};
+    use super::super::wire;
     use super::*;
     use crate::log::{LogOptions, Position};
 
@@ -102,10 +101,12 @@ mod tests {
     async fn only_a_violation_of_raft_safety_is_a_contradiction() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open(dir.path(), LogOptions::default(), cairn_host::disk::real()).unwrap();
-        let records = [(0, 0), (1, 1), (3, 2), (3, 3), (3, 4)]
-            .map(|(term, index)| to_record(&entry(term, index, "a")).unwrap());
+        let records =
+            [(0, 0), (1, 1), (3, 2), (3, 3), (3, 4)].map(|(term, index)| to_record(&entry(term, index, "a")));
         flushed(|done| log.append(records.into(), done)).await.unwrap();
-        flushed(|done| log.save_vote(encode(&Vote::new_committed(3, 1)).unwrap(), done)).await.unwrap();
+        flushed(|done| log.save_vote(wire::encode(&wire::Vote::from(Vote::new_committed(3, 1))), done))
+            .await
+            .unwrap();
 
         for (case, applied, (term, leader), leader_commit, sent, contradicts) in [
             ("a repetition", id(3, 3), (3, 1), Some(id(1, 1)), entry(3, 2, "a"), false),

@@ -27,7 +27,7 @@ pub async fn write_first_members(log: &Log, members: &BTreeMap<u64, String>) -> 
         let voters = vec![members.keys().copied().collect()];
         let membership = Membership::new(voters, to_nodes(members)).map_err(std::io::Error::other)?;
         let first = log_id(Position { term: 0, index: 0 });
-        let record = to_record(&Entry::new(first, EntryPayload::Membership(membership)))?;
+        let record = to_record(&Entry::new(first, EntryPayload::Membership(membership)));
         flushed(|done| log.append(vec![record], done)).await.map(|()| true)
     };
     written.await.map_err(|error| ErrorCode::Io.because(format!("writing the first members: {error}")))
@@ -38,7 +38,7 @@ pub async fn write_first_members(log: &Log, members: &BTreeMap<u64, String>) -> 
 pub fn append_for_test(log: &Log, batch: &cairn_proto::fs::CommandBatch) {
     let at = log_id(Position { term: 1, index: log.last().unwrap().index + 1 });
     let proposal = super::types::Proposal(prost::Message::encode_to_vec(batch).into());
-    let record = to_record(&Entry::new(at, EntryPayload::Normal(proposal))).unwrap();
+    let record = to_record(&Entry::new(at, EntryPayload::Normal(proposal)));
     futures::executor::block_on(flushed(|done| log.append(vec![record], done))).unwrap();
 }
 

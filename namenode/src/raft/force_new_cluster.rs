@@ -9,8 +9,8 @@ use futures::executor::block_on;
 use openraft::storage::RaftLogStorage;
 use openraft::{BasicNode, Membership};
 
-use super::log_storage::LogStorage;
-use super::snapshot::{self, HIGHEST_ID, MEMBERSHIP, put};
+use super::log_storage::{LogStorage, flushed};
+use super::snapshot::{self, HIGHEST_ID, put, put_membership};
 use super::state_machine;
 use super::types::{StoredMembership, Vote, log_id, position, to_entry};
 use crate::leader::inode_leases::InodeLeases;
@@ -69,7 +69,7 @@ pub fn force_new_cluster(txn: &mut dyn Txn, address: &str) -> Result<(), StoreEr
     let membership = Membership::new(vec![BTreeSet::from([id])], nodes);
     let membership = membership.map_err(|error| StoreError::Engine(error.to_string()))?;
     put(txn, HIGHEST_ID, &id)?;
-    put(txn, MEMBERSHIP, &StoredMembership::new(Some(applied), membership))
+    put_membership(txn, &StoredMembership::new(Some(applied), membership))
 }
 
 /// Initializes the empty log of the member `id`. It begins after the entry `applied`, and its terms are later than all
@@ -78,6 +78,6 @@ pub fn begin_log(log: &Log, id: u64, applied: Position) -> io::Result<()> {
     let mut storage = LogStorage(log.clone());
     block_on(async {
         storage.save_vote(&Vote::new(applied.term + SKIPPED_TERMS, id)).await?;
-        storage.purge(log_id(applied)).await
+        flushed(|done| log.purge(applied, done)).await
     })
 }

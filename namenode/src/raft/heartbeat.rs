@@ -6,11 +6,11 @@ use std::future::Future;
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::AppendEntriesResponse;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::types::Types;
+use super::wire::AppendAnswer;
 
 /// Maximum number of unanswered heartbeats to one member. A suspended member gets them all on resuming.
 const MAX_UNDER_WAY: usize = 16;
@@ -18,7 +18,7 @@ const MAX_UNDER_WAY: usize = 16;
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member's response to a heartbeat.
-pub type Answer = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+pub type Answer = Result<AppendAnswer, RPCError<Types>>;
 
 /// The unanswered heartbeats to one member.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ mod tests {
             count.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move {
                 tokio::time::sleep(away).await;
-                Ok(AppendEntriesResponse::Success)
+                Ok(AppendAnswer::Success)
             })
         };
         (sent, send)

@@ -4,14 +4,14 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 
-use bytes::Bytes;
 use cairn_host::blocking::run_blocking;
 use futures::{Stream, StreamExt};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, OptionalSync};
 use tokio::sync::oneshot;
 
-use super::types::{Entry, LogId, Types, Vote, log_id, position, to_entry, to_record};
+use super::types::{Entry, LogId, Types, Vote, log_id, position, saved_vote, to_entry, to_record};
+use super::wire;
 use crate::log::{Flushed, Log};
 
 /// Maximum number of bytes in one message with entries; a single entry may be larger.
@@ -111,7 +111,7 @@ impl RaftLogReader<Types> for LogStorage {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.0.vote().map(|bytes| postcard::from_bytes(&bytes).map_err(io::Error::other)).transpose()
+        saved_vote(&self.0)
     }
 }
 
@@ -147,7 +147,7 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let bytes = Bytes::from(postcard::to_allocvec(vote).map_err(io::Error::other)?);
+        let bytes = wire::encode(&wire::Vote::from(*vote));
         flushed(|done| self.0.save_vote(bytes, done)).await
     }
 
@@ -165,7 +165,7 @@ impl RaftLogStorage<Types> for LogStorage {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let records = entries.into_iter().map(|entry| to_record(&entry)).collect::<io::Result<Vec<_>>>()?;
+        let records = entries.into_iter().map(|entry| to_record(&entry)).collect();
         self.0.append(records, Box::new(move |result| callback.io_completed(result)))
     }
 
@@ -174,7 +174,9 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        flushed(|done| self.0.purge(position(&log_id), done)).await
+        // While it waits here, the library neither sends nor answers heartbeats. Later operations follow this one to
+        // the disk, and fail if it does.
+        self.0.purge(position(&log_id), Box::new(drop))
     }
 }
 

@@ -187,6 +187,7 @@ impl RaftHandle {
         // The library's leader accepts no proposal from the start of a transfer on, even if that fails.
         self.call_roll("the leadership is not transferred", |roll| roll.require(&[to])).await?;
         approved.await;
+        self.campaign.give_way();
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)
     }
 

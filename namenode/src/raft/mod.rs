@@ -2,9 +2,11 @@
 //!
 //! Version and pitfalls of the library: `docs/internals/decisions/0001-raft-library.md`.
 
+mod append_answers;
 mod append_link;
 mod append_stream;
 mod append_window;
+mod campaign;
 mod commit_position;
 mod contact;
 mod divergence;
@@ -20,14 +22,14 @@ pub(crate) mod observer;
 mod quorum;
 mod retention;
 mod roll_call;
-mod runtime;
 mod service;
 mod snapshot;
 mod snapshot_receive;
 mod snapshot_send;
+mod standing;
 mod state_machine;
-mod ticker;
 mod types;
+mod wire;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -47,6 +49,7 @@ use openraft::errors::{
 };
 use openraft::impls::OneshotResponder;
 use openraft::{Instant, LinearizerOption, LogIdOptionExt, Raft, RaftMetrics, ServerState, SnapshotPolicy};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 #[cfg(test)]
@@ -65,6 +68,7 @@ use crate::leader::inode_leases::InodeLeases;
 use crate::log::Log;
 use crate::membership::features::RequiredLevel;
 use crate::store::RedbStore;
+use campaign::Campaign;
 use contact::Contact;
 use first_members::to_nodes;
 use log_storage::LogStorage;
@@ -72,6 +76,7 @@ use network::Network;
 use quorum::Quorum;
 use retention::{Purger, Retention};
 use snapshot_receive::SnapshotReceiver;
+use standing::Standing;
 use state_machine::StateMachine;
 use types::{Proposal, Types};
 
@@ -82,6 +87,9 @@ const READ_WAIT: Duration = Duration::from_millis(1500);
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Minimum time without an acknowledgement from a majority after which the leader rejects proposals.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of commits that may wait to be applied: ten minutes' worth on a follower. At this limit, the library neither
+/// sends nor answers heartbeats.
+const MAX_UNAPPLIED_COMMITS: u64 = 1 << 16;
 
 /// Settings of the Raft group.
 #[derive(Debug, Clone)]
@@ -184,6 +192,8 @@ pub struct RaftHandle {
     changing: Arc<tokio::sync::Mutex<()>>,
     loops: Arc<BackgroundTasks>,
     contact: Contact,
+    standing: watch::Receiver<Standing>,
+    campaign: Campaign,
     retention: Retention,
     receiver: Arc<SnapshotReceiver>,
     alarm: FatalSignal,
@@ -211,11 +221,6 @@ impl RaftHandle {
         settings: GroupSettings,
         alarm: FatalSignal,
     ) -> Result<RaftHandle, Error> {
-        if log.vote().is_some() {
-            // A vote or an acknowledgement from before the restart may still support a leader's lease, and
-            // its time is not stored. So this namenode does not vote before that lease has expired.
-            tokio::time::sleep(settings.lease()).await;
-        }
         let config = raft_config(&cluster_id, &settings)?;
         // The store is durable as it was opened, but not after the library has applied the log again.
         let opened =
@@ -235,7 +240,7 @@ impl RaftHandle {
             heartbeat: Duration::from_millis(settings.heartbeat_ms),
             heartbeat_timeout: settings
                 .silence_limit(heartbeat::HEARTBEAT_TIMEOUT)
-                .min(runtime::MESSAGE_TIMEOUT),
+                .min(network::MESSAGE_TIMEOUT),
         };
         let contact = network.contact.clone();
         let (machine, checkpoints) =
@@ -250,11 +255,15 @@ impl RaftHandle {
             disk_watchdog::CHECK_INTERVAL,
             alarm.clone(),
         );
+        let (published, standing) = watch::channel(Standing::of(&raft.server_metrics().borrow_watched()));
+        let campaign = Campaign::new(raft.clone(), standing.clone());
         let quorum = || Quorum {
             raft: raft.clone(),
             id,
             log: log.clone(),
             contact: contact.clone(),
+            standing: standing.clone(),
+            campaign: campaign.clone(),
             lease: settings.lease(),
             heartbeat: Duration::from_millis(settings.heartbeat_ms),
         };
@@ -269,20 +278,20 @@ impl RaftHandle {
             log_keep: settings.log_keep,
             log_keep_bytes: settings.log_keep_bytes,
         };
-        let ticker = ticker::Ticker {
-            raft: raft.clone(),
-            contact: contact.clone(),
-            lease: settings.lease(),
-            heartbeat: Duration::from_millis(settings.heartbeat_ms),
-        };
         let loops = vec![
             alarm.spawn("the task that purges the log", purger.run()),
             alarm.spawn("the task that removes unfinished snapshots", receiver.clone().sweep()),
-            alarm.spawn("the task that times heartbeats and elections", ticker.run()),
+            alarm.spawn(
+                "the task that times elections",
+                campaign.clone().run(contact.clone(), settings.lease()),
+            ),
             alarm.spawn("the task that hands over", quorum().keep_lease()),
             alarm.spawn("the task that reports who is silent", quorum().report_silence()),
             alarm.spawn("the task that makes the store durable", checkpointing),
-            alarm.spawn("the task that watches Raft", watch_fatal(raft.clone(), alarm.clone())),
+            alarm.spawn(
+                "the task that watches Raft",
+                standing::publish(raft.clone(), published, alarm.clone()),
+            ),
             alarm.spawn(
                 "the task that watches the log",
                 watch_log(log.clone(), disk_watchdog::CHECK_INTERVAL, alarm.clone()),
@@ -299,6 +308,8 @@ impl RaftHandle {
             changing,
             loops: Arc::new(BackgroundTasks(loops)),
             contact,
+            standing,
+            campaign,
             retention,
             receiver,
             alarm,
@@ -340,37 +351,25 @@ impl RaftHandle {
         }
     }
 
-    /// Keeps this namenode from campaigning for `delay`; it votes meanwhile. The call itself does not wait.
-    pub fn campaign_after(&self, delay: Duration) -> impl Future<Output = ()> + Send + 'static {
-        let raft = self.raft.clone();
-        raft.runtime_config().elect(false);
-        async move {
-            tokio::time::sleep(delay).await;
-            raft.runtime_config().elect(true);
-        }
+    /// Keeps this namenode from campaigning for `delay`; it votes meanwhile.
+    pub fn postpone_campaign(&self, delay: Duration) {
+        self.campaign.postpone(delay);
     }
 
     /// Returns the current term and leader, as far as this namenode knows them.
     pub fn leadership(&self) -> Leadership {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let leader = metrics.current_leader.and_then(|leader| {
-            let node = metrics.membership_config.get_node(&leader)?;
-            Some((leader, node.addr.clone()))
-        });
-        Leadership { term: metrics.vote.leader_id.term, leads: metrics.state == ServerState::Leader, leader }
+        Standing::of(&self.raft.server_metrics().borrow_watched()).leadership
     }
 
     /// Waits until [`RaftHandle::leadership`] differs from `known`; `None` when the group has stopped.
     pub async fn leadership_after(&self, known: &Leadership) -> Option<Leadership> {
-        // The server metrics change with the leader and the members only, not with every entry.
-        let mut metrics = self.raft.server_metrics();
+        let mut standing = self.standing.clone();
         loop {
             let now = self.leadership();
             if now != *known {
                 return Some(now);
             }
-            metrics.changed().await.ok()?;
+            standing.changed().await.ok()?;
         }
     }
 
@@ -462,8 +461,7 @@ fn raft_config(cluster_id: &str, settings: &GroupSettings) -> Result<Arc<openraf
         election_timeout_max: settings.election_timeout_ms.1,
         heartbeat_interval: settings.heartbeat_ms,
         enable_pre_vote: Some(true),
-        // A leader that resumes after its restart proposes no entry of its own. It would consider itself
-        // readable once the first entry of its term is applied again, while later acknowledged ones are not.
+        // A restarted leader would campaign without a pre-vote.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_every.max(1)),
         // The library purges nothing by itself (`retention.rs`).
@@ -473,24 +471,13 @@ fn raft_config(cluster_id: &str, settings: &GroupSettings) -> Result<Arc<openraf
         // majority stay accepted. The library warns of wiped voters, which lose their votes with their log:
         // here a wiped voter never returns, since ids are not reused (`members.rs`).
         allow_log_reversion: Some(true),
+        state_machine_channel_size: Some(MAX_UNAPPLIED_COMMITS),
         install_snapshot_timeout: SNAPSHOT_LIMIT.as_millis() as u64,
         ..openraft::Config::default()
     };
     let config =
         config.validate().map_err(|error| ErrorCode::Invalid.because(format!("Raft options: {error}")))?;
     Ok(Arc::new(config))
-}
-
-/// Raises the alarm if the library stops for any other reason than a shutdown.
-async fn watch_fatal(raft: Raft<Types, StateMachine>, alarm: FatalSignal) {
-    // This channel closes with the library's task. The one with the error would wake this task at every message.
-    let mut server = raft.server_metrics();
-    while server.changed().await.is_ok() {}
-    let state = raft.metrics().borrow_watched().running_state.clone();
-    match state {
-        Ok(()) => alarm.raise("Raft's task ended"),
-        Err(error) => alarm.raise(format!("Raft stopped: {error}")),
-    }
 }
 
 /// Raises the alarm if an operation of the log's writer does not complete. `step` is

@@ -1,11 +1,10 @@
-//! Raft messages over gRPC: the library's own types, encoded by postcard, with both members' ids.
+//! Raft messages over gRPC: the types of `wire.rs`, with both members' ids.
 
 use std::error::Error;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_host::disk::SharedDisk;
 use cairn_proto::control::RaftBytes;
 use cairn_proto::control::raft_client::RaftClient;
@@ -15,8 +14,8 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, LogIdOptionExt, OptionalSend};
 use parking_lot::Mutex;
@@ -32,22 +31,24 @@ use super::append_window::APPEND_TIMEOUT;
 use super::contact::Contact;
 use super::heartbeat::{Answer, Heartbeats};
 use super::retention::Retention;
-use super::runtime::MESSAGE_TIMEOUT;
 use super::snapshot::{Content, Snapshot};
 use super::snapshot_send::{Source, Transfer};
-use super::types::{SnapshotHead, Types, Vote, VoteMessage};
+use super::types::{Types, Vote};
+use super::wire::{self, AppendRange, Ballot};
 use crate::disk_space::DiskSpace;
 use crate::log::Log;
 use crate::membership::peer_client;
 
-/// Minimum timeout of a vote: the time for which the library campaigns, and until it campaigns again.
-const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of a vote or a transfer, which wait for the receiver's fsync, and the longest of any message without entries.
+pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum timeout of a pre-vote. The library repeats it meanwhile.
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of one encoded message in bytes: a batch with the largest command, and its envelope.
 pub const MESSAGE_LIMIT: usize = 2 * MAX_MESSAGE;
 
 /// Results of a stream of append requests, in order.
 type AppendResults<'s> =
-    BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>;
+    BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>;
 
 /// Makes connections to the other members.
 #[derive(Debug, Clone)]
@@ -113,16 +114,6 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// Encodes a message of the library.
-pub fn encode(message: &impl Serialize) -> Result<Bytes, postcard::Error> {
-    postcard::to_allocvec(message).map(Bytes::from)
-}
-
-/// Decodes a message of the library.
-pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, postcard::Error> {
-    postcard::from_bytes(payload)
-}
-
 fn failed(status: Status) -> RPCError<Types> {
     match status.code() {
         // There is no namenode at this address, or another one: an immediate retry is useless.
@@ -133,7 +124,8 @@ fn failed(status: Status) -> RPCError<Types> {
     }
 }
 
-fn garbled(error: postcard::Error) -> RPCError<Types> {
+/// Returns the error for an answer that cannot be read.
+pub fn garbled(error: std::io::Error) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(&error))
 }
 
@@ -143,11 +135,6 @@ fn cause(mut error: &(dyn Error + 'static)) -> String {
         error = source;
     }
     error.to_string()
-}
-
-/// Returns the timeout of a vote or a leadership transfer.
-fn vote_limit(option: &RPCOption) -> Duration {
-    option.soft_ttl().clamp(VOTE_TIMEOUT, MESSAGE_TIMEOUT)
 }
 
 /// Waits for the answer to a message, for at most `limit`.
@@ -184,7 +171,7 @@ fn read_answer<R: DeserializeOwned>(
 ) -> Result<R, RPCError<Types>> {
     let accepted = accept(answer, contact, target);
     contact.record(target, accepted.as_ref().err().map(failure));
-    decode(&accepted.map_err(failed)?.payload).map_err(garbled)
+    wire::decode(&accepted.map_err(failed)?.payload).map_err(garbled)
 }
 
 /// Rejects the answer of a member whose program is too old for the cluster.
@@ -205,19 +192,19 @@ impl Peer {
         self.client.clone().ok_or_else(unusable)
     }
 
-    fn envelope(&self, message: &impl Serialize) -> Result<RaftBytes, RPCError<Types>> {
-        Ok(RaftBytes {
+    fn envelope(&self, message: &impl Serialize) -> RaftBytes {
+        RaftBytes {
             certificate: None,
             disk: None,
             cluster_id: self.network.cluster_id.clone(),
-            payload: encode(message).map_err(garbled)?,
+            payload: wire::encode(message),
             from: self.network.id,
             to: self.target,
             feature_level: FEATURE_LEVEL,
             version: String::new(),
             incarnation: self.network.incarnation,
             needed_from: self.network.retention.needed_from(),
-        })
+        }
     }
 
     /// Sends one message and waits for its answer, for at most `limit`.
@@ -231,8 +218,7 @@ impl Peer {
         F: FnOnce(RaftClient<Channel>, RaftBytes) -> Fut,
         Fut: Future<Output = Result<tonic::Response<RaftBytes>, Status>>,
     {
-        let message = self.envelope(message)?;
-        let sent = method(self.client()?, message);
+        let sent = method(self.client()?, self.envelope(message));
         answer(sent, limit, &self.network.contact, self.target).await
     }
 
@@ -262,7 +248,7 @@ impl Peer {
         if self.network.retention.is_overdue(request.prev_log_id.next_index()) {
             return Err(NetworkError::from_string("the log that the member lacks is being purged").into());
         }
-        self.envelope(request)
+        Ok(self.envelope(&wire::AppendRequest::from(request)))
     }
 
     /// Waits for the next answer on a link.
@@ -276,7 +262,7 @@ impl Peer {
         &self,
         request: &AppendEntriesRequest<Types>,
     ) -> Result<impl Fn() -> BoxFuture<'static, Answer> + use<>, RPCError<Types>> {
-        let (client, message) = (self.client()?, self.envelope(request)?);
+        let (client, message) = (self.client()?, self.envelope(&wire::AppendRequest::from(request)));
         let (term, target, contact) =
             (request.vote.leader_id.term, self.target, self.network.contact.clone());
         let limit = self.network.heartbeat_timeout;
@@ -295,13 +281,12 @@ impl Peer {
 
     async fn request_vote(
         &self,
-        request: VoteRequest<Types>,
-        pre_vote: bool,
-        option: RPCOption,
+        request: wire::VoteRequest,
+        limit: Duration,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let send = |mut client: RaftClient<Channel>, bytes| async move { client.vote(bytes).await };
-        let message: VoteMessage = (pre_vote, request);
-        self.call(&message, vote_limit(&option), send).await
+        let answer: wire::VoteAnswer = self.call(&request, limit, send).await?;
+        Ok(answer.into())
     }
 }
 
@@ -312,9 +297,10 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let send = self.heartbeat(&request)?;
-        self.heartbeats.as_mut().expect("the library sends entries only as a stream").send(send).await
+        let heartbeats = self.heartbeats.as_mut().expect("the library sends entries only as a stream");
+        AppendRange::of(&request).result(heartbeats.send(send).await?).map_err(garbled)
     }
 
     fn stream_append<'s, S>(&'s mut self, requests: S, option: RPCOption) -> AppendResults<'s>
@@ -330,9 +316,10 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(request, false, option).await
+        let _asked = self.network.contact.ask_for_vote(self.target);
+        self.request_vote(wire::VoteRequest::new(Ballot::Vote, &request), MESSAGE_TIMEOUT).await
     }
 
     async fn pre_vote(
@@ -340,7 +327,15 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(request, true, option).await
+        // Its consent would begin the next election and void this one. With slow disks, none would ever end.
+        if self.network.contact.is_asked_for_vote(self.target) {
+            return Err(NetworkError::from_string(
+                "the member has not answered the last request for its vote",
+            )
+            .into());
+        }
+        let limit = option.soft_ttl().clamp(PRE_VOTE_TIMEOUT, MESSAGE_TIMEOUT);
+        self.request_vote(wire::VoteRequest::new(Ballot::PreVote, &request), limit).await
     }
 
     async fn full_snapshot(
@@ -351,7 +346,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let hold = self.network.retention.hold(snapshot.meta.last_log_id.next_index());
-        let head: SnapshotHead = (vote, snapshot.meta);
+        let head = wire::SnapshotHead::new(vote, &snapshot.meta);
         let Content::View(view) = snapshot.snapshot else {
             return Err(NetworkError::from_string("a received snapshot cannot be sent on").into());
         };
@@ -359,7 +354,7 @@ impl RaftNetworkV2<Types> for Peer {
         let transfer = Transfer {
             client: self.client()?,
             contact: self.network.contact.clone(),
-            head: self.envelope(&head)?,
+            head: self.envelope(&head),
             source: Source::new(self.network.disk.clone(), view, hold),
         };
         let space = self.network.space.clone();
@@ -372,17 +367,19 @@ impl RaftNetworkV2<Types> for Peer {
                 tracing::warn!("snapshot transfer restarted: the disk has lost half of its room meanwhile; enlarge it");
                 Err(NetworkError::from_string("no room to keep the snapshot's view").into())
             }
-            vote = Box::pin(transfer.run()) => Ok(SnapshotResponse::new(vote.map_err(failed)?)),
+            vote = Box::pin(transfer.run()) => Ok(SnapshotResponse::new(vote.map_err(failed)?.into())),
         }
     }
 
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let send =
             |mut client: RaftClient<Channel>, bytes| async move { client.transfer_leader(bytes).await };
-        self.call(&request, vote_limit(&option), send).await
+        let request = wire::TransferRequest::from(request);
+        let answer: wire::TransferAnswer = self.call(&request, MESSAGE_TIMEOUT, send).await?;
+        Ok(answer.map_err(Into::into))
     }
 }

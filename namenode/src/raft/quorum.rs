@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use cairn_host::timer::next_tick;
 use openraft::async_runtime::WatchReceiver;
-use openraft::metrics::RaftServerMetrics;
 use openraft::raft::VoteRequest;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
+use tokio::sync::watch;
 
+use super::campaign::Campaign;
 use super::contact::Contact;
+use super::standing::Standing;
 use super::state_machine::StateMachine;
 use super::types::{Types, Vote, log_id};
 use crate::log::Log;
@@ -38,6 +40,10 @@ pub struct Quorum {
     pub log: Log,
     /// Contact data that the library does not keep.
     pub contact: Contact,
+    /// Who leads.
+    pub standing: watch::Receiver<Standing>,
+    /// When this namenode may campaign.
+    pub campaign: Campaign,
     /// Duration of a leader's lease.
     pub lease: Duration,
     /// Interval between the leader's heartbeats.
@@ -46,15 +52,14 @@ pub struct Quorum {
 
 impl Quorum {
     /// Steps down when this namenode has led without a lease for too long.
-    pub async fn keep_lease(self) {
+    pub async fn keep_lease(mut self) {
         let limit = (self.lease * LEASES_WITHOUT).div_duration_f64(self.heartbeat).ceil() as u32;
         // Counts checks, not time: a suspended process first receives the pending messages when it resumes.
         let mut checks = 0;
-        let mut server = self.raft.server_metrics();
         loop {
-            while !leads_other_voters(&server.borrow_watched()) {
+            while !leads_other_voters(&self.standing.borrow()) {
                 checks = 0;
-                if server.changed().await.is_err() {
+                if self.standing.changed().await.is_err() {
                     return;
                 }
             }
@@ -80,9 +85,7 @@ impl Quorum {
                     "leadership given up: a majority of the namenodes answers too late or not at all; check the others and \
                      the network to them, or raise election_timeout_ms on all"
                 );
-                self.raft.runtime_config().elect(false);
-                tokio::time::sleep(self.lease * LEASES_AT_REST).await;
-                self.raft.runtime_config().elect(true);
+                self.campaign.postpone(self.lease * LEASES_AT_REST);
             }
             // The other members respond again.
             _ => self.contact.stop_heartbeats(0),
@@ -156,8 +159,8 @@ impl Quorum {
 }
 
 /// Whether this namenode has a lease to lose. If not, checking it would only wake an idle process.
-fn leads_other_voters(server: &RaftServerMetrics<Types>) -> bool {
-    server.state == ServerState::Leader && server.membership_config.voter_ids().any(|id| id != server.id)
+fn leads_other_voters(standing: &Standing) -> bool {
+    standing.leadership.leads && standing.has_other_voters
 }
 
 /// Returns the term and the successor of a leader without a lease: the voter with most of its log.

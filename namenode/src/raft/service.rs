@@ -11,24 +11,23 @@ use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use cairn_proto::{Error, ErrorCode};
 use futures::stream::{BoxStream, StreamExt};
-use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::RaftHandle;
-use super::append_window::MAX_IN_FLIGHT;
-use super::divergence::History;
-use super::network::{decode, encode};
+use super::append_answers::{Append, answer_all};
+use super::campaign::PATIENCE;
 use super::snapshot::{self, Content, Snapshot};
 use super::snapshot_receive;
-use super::types::{Progress, SnapshotHead, Types, VoteMessage};
+use super::types::{Types, saved_vote};
+use super::wire::{self, Ballot, Progress, SnapshotHead};
 use crate::api::connection_limit::ConnectionHandle;
 use crate::api::rights::Rpc;
-use crate::fatal::REMEDY;
 use crate::membership::node_state::NodeState;
 use crate::membership::peer_client;
 use crate::propose::own;
@@ -92,40 +91,51 @@ fn group_for(
     Ok(group)
 }
 
-fn read<T: DeserializeOwned>(message: &RaftBytes) -> Result<T, Status> {
-    decode(&message.payload).map_err(|error| Status::invalid_argument(format!("Raft message: {error}")))
+/// Decodes the content of a message.
+pub fn read<T: DeserializeOwned>(message: &RaftBytes) -> Result<T, Status> {
+    wire::decode(&message.payload).map_err(garbled)
 }
 
-fn stopped(error: impl std::fmt::Display) -> Status {
+/// Returns the status for a message that cannot be read.
+pub fn garbled(error: std::io::Error) -> Status {
+    Status::invalid_argument(format!("Raft message: {error}"))
+}
+
+/// Returns the status of a namenode that is stopping.
+pub fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
 impl RaftHandle {
-    async fn append(&self, message: &RaftBytes) -> Result<Response<RaftBytes>, Status> {
-        let entries: AppendEntriesRequest<Types> = read(message)?;
-        self.check_history(message.from, &entries)?;
-        let answer = self.raft.append_entries(entries).await.map_err(stopped)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.contact.record_leader();
-            self.retention.follow(message.needed_from);
-        }
-        self.reply(message, &answer)
+    async fn answer_candidate(&self, message: wire::VoteRequest) -> Result<wire::VoteAnswer, Status> {
+        let own = saved_vote(&self.log).map_err(stopped)?;
+        let request = message.for_voter(own);
+
+        let answer = match message.ballot {
+            Ballot::PreVote => self.raft.pre_vote(request).await,
+            Ballot::Vote => {
+                // Not to a rival in the same term: after a split vote, one of the two has to go on.
+                if own.is_none_or(|own| own.leader_id.term < request.vote.leader_id.term) {
+                    self.campaign.give_way();
+                }
+                self.raft.vote(request).await
+            }
+        };
+        answer.map(Into::into).map_err(stopped)
     }
 
-    /// Stops this namenode if its history differs from that of `leader`.
-    fn check_history(&self, leader: u64, request: &AppendEntriesRequest<Types>) -> Result<(), Status> {
-        let history = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            History { log: &self.log, term: metrics.current_term, applied: metrics.last_applied }
-        };
-        let Some(cause) = history.contradiction(request) else { return Ok(()) };
-
-        let event = format!(
-            "history differs from that of the leader, namenode {leader}: {cause}, as after a restore of machine images"
-        );
-        self.alarm.raise(format!("{event}; {REMEDY}"));
-        Err(Status::failed_precondition(event))
+    /// Obeys a transfer. The library gives a successor only the shortest election timeout to sync the leader's entries.
+    async fn accept_transfer(
+        &self,
+        request: TransferLeaderRequest<Types>,
+    ) -> Result<wire::TransferAnswer, Status> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            match self.raft.handle_transfer_leader(request.clone()).await.map_err(stopped)? {
+                Err(TransferLeaderError::LogNotFlushed { .. }) if Instant::now() < deadline => {}
+                answer => return Ok(answer.map_err(Into::into)),
+            }
+        }
     }
 
     /// Receives a snapshot from `offset` on, and installs it.
@@ -135,7 +145,7 @@ impl RaftHandle {
         offset: Option<u64>,
         mut parts: Streaming<SnapshotPart>,
     ) -> Result<Response<RaftBytes>, Status> {
-        let (vote, meta): SnapshotHead = read(&head)?;
+        let (vote, meta) = read::<SnapshotHead>(&head)?.into_parts().map_err(garbled)?;
         let _turn = self.receiver.begin()?;
         self.contact.record_leader();
         // Logged seldom: the leader sends a snapshot again and again to a namenode that has no room for it.
@@ -149,12 +159,12 @@ impl RaftHandle {
         let _busy = self.contact.busy_with_snapshot(self.id);
         let snapshot = Snapshot { meta, snapshot: Content::File(received) };
         let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        self.reply(&head, &answer)
+        Ok(Response::new(self.reply(&head, &wire::Vote::from(answer.vote))))
     }
 
     /// Returns how far the transfer with this first message has come.
     async fn progress_of(&self, head: &RaftBytes) -> Result<Progress, Status> {
-        let (vote, meta): SnapshotHead = read(head)?;
+        let (vote, meta) = read::<SnapshotHead>(head)?.into_parts().map_err(garbled)?;
         // Before the store is read: an installation that ends in between counts as busy or as done, never as lost.
         let progress = self.receiver.progress(head).await?;
         let own = snapshot::current(&self.store).map_err(stopped)?;
@@ -163,7 +173,7 @@ impl RaftHandle {
         }
         // The library judges the vote, and does not look into a snapshot that is not newer than its state.
         let answer = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: own.snapshot }).await;
-        Ok(Progress::Installed(answer.map_err(stopped)?.vote))
+        Ok(Progress::Installed(answer.map_err(stopped)?.vote.into()))
     }
 
     /// Sends the record of this namenode's backup to the leader, and waits until it is applied.
@@ -191,20 +201,20 @@ impl RaftHandle {
         }
     }
 
-    fn reply(&self, to: &RaftBytes, message: &impl Serialize) -> Result<Response<RaftBytes>, Status> {
-        let payload = encode(message).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(RaftBytes {
+    /// Returns the answer to a message.
+    pub(super) fn reply(&self, to: &RaftBytes, message: &impl Serialize) -> RaftBytes {
+        RaftBytes {
             certificate: self.certificate(),
             disk: self.settings.space.report(),
             cluster_id: self.cluster_id.clone(),
-            payload,
+            payload: wire::encode(message),
             from: self.id,
             to: to.from,
             feature_level: FEATURE_LEVEL,
             version: VERSION.into(),
             incarnation: to.incarnation,
             needed_from: 0,
-        }))
+        }
     }
 }
 
@@ -212,7 +222,7 @@ impl RaftHandle {
 impl RaftRpc for RaftService {
     async fn append_entries(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
         let (message, group) = self.admit(request)?;
-        group.append(&message).await
+        Append { group, message }.answer_alone().await.map(Response::new)
     }
 
     type StreamEntriesStream = BoxStream<'static, Result<RaftBytes, Status>>;
@@ -225,27 +235,17 @@ impl RaftRpc for RaftService {
         let (node_state, mut closing) = (Arc::clone(&self.node_state), self.closing.clone());
         // An error means that the namenode is gone altogether.
         let closed = async move { drop(closing.wait_for(|&closing| closing).await) };
-        let answers = request.into_inner().take_until(closed).map(move |message| {
-            let admitted =
-                message.and_then(|message| Ok((group_for(&node_state, &message, pass.as_ref())?, message)));
-            // Its first poll passes the request to the library. If the runtime could make it yield, the next one might overtake it.
-            tokio::task::unconstrained(async move {
-                let (group, message) = admitted?;
-                group.append(&message).await.map(Response::into_inner)
-            })
+        let appends = request.into_inner().take_until(closed).map(move |message| {
+            let message = message?;
+            Ok(Append { group: group_for(&node_state, &message, pass.as_ref())?, message })
         });
-        // Requests that arrive during an fsync share the next one.
-        Ok(Response::new(answers.buffered(MAX_IN_FLIGHT).boxed()))
+        Ok(Response::new(answer_all(appends).boxed()))
     }
 
     async fn vote(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
         let (message, group) = self.admit(request)?;
-        let (pre_vote, vote): VoteMessage = read(&message)?;
-        let answer = match pre_vote {
-            true => group.raft.pre_vote(vote).await,
-            false => group.raft.vote(vote).await,
-        };
-        group.reply(&message, &answer.map_err(stopped)?)
+        let answer = group.answer_candidate(read(&message)?).await?;
+        Ok(Response::new(group.reply(&message, &answer)))
     }
 
     async fn snapshot(
@@ -264,7 +264,7 @@ impl RaftRpc for RaftService {
 
     async fn snapshot_progress(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
         let (head, group) = self.admit(request)?;
-        group.reply(&head, &group.progress_of(&head).await?)
+        Ok(Response::new(group.reply(&head, &group.progress_of(&head).await?)))
     }
 
     async fn record_backup(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
@@ -275,14 +275,13 @@ impl RaftRpc for RaftService {
         let outcome = member.proposer.propose(own(mutation::Op::RecordBackup(backup))).await;
         match outcome.map_err(stopped)?.result {
             Some(outcome::Result::Error(error)) => Err(Status::failed_precondition(error.detail)),
-            _ => group.reply(&message, &()),
+            _ => Ok(Response::new(group.reply(&message, &()))),
         }
     }
 
     async fn transfer_leader(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
         let (message, group) = self.admit(request)?;
-        let transfer: TransferLeaderRequest<Types> = read(&message)?;
-        let answer = group.raft.handle_transfer_leader(transfer).await.map_err(stopped)?;
-        group.reply(&message, &answer)
+        let answer = group.accept_transfer(read::<wire::TransferRequest>(&message)?.into()).await?;
+        Ok(Response::new(group.reply(&message, &answer)))
     }
 }

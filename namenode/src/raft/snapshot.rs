@@ -17,12 +17,13 @@ use serde::Serialize;
 
 use super::retention::Retention;
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types};
+use super::wire;
 use crate::store::{RedbStore, snapshot_format};
 
 /// Key of the last applied log id in [`Table::Raft`].
 pub const APPLIED: &[u8] = b"applied";
 /// Key of the last applied membership.
-pub const MEMBERSHIP: &[u8] = b"membership";
+const MEMBERSHIP: &[u8] = b"membership";
 /// Key of the highest namenode id of all memberships so far.
 pub const HIGHEST_ID: &[u8] = b"highest_id";
 
@@ -77,23 +78,31 @@ pub fn other(error: StoreError) -> io::Error {
     io::Error::other(error)
 }
 
+fn damaged(key: &[u8]) -> StoreError {
+    StoreError::Damaged(format!("the Raft record {}", String::from_utf8_lossy(key)))
+}
+
 fn decode<T: serde::de::DeserializeOwned>(view: &dyn View, key: &[u8]) -> Result<Option<T>, StoreError> {
     let bytes = view.get(Table::Raft, key)?;
-    let damaged = |_| StoreError::Damaged(format!("the Raft record {}", String::from_utf8_lossy(key)));
-    bytes.map(|bytes| postcard::from_bytes(&bytes).map_err(damaged)).transpose()
+    bytes.map(|bytes| wire::decode(&bytes).map_err(|_| damaged(key))).transpose()
 }
 
 /// Writes a record of [`Table::Raft`].
 pub fn put(txn: &mut dyn Txn, key: &[u8], value: &impl Serialize) -> Result<(), StoreError> {
-    let bytes = postcard::to_allocvec(value).map_err(|error| StoreError::Engine(error.to_string()))?;
-    txn.put(Table::Raft, key, &bytes)
+    txn.put(Table::Raft, key, &wire::encode(value))
+}
+
+/// Writes the last applied membership.
+pub fn put_membership(txn: &mut dyn Txn, membership: &StoredMembership) -> Result<(), StoreError> {
+    put(txn, MEMBERSHIP, &wire::StoredMembership::from(membership))
 }
 
 /// Returns the metadata of a snapshot of this store: the last applied entry and membership.
 pub fn describe(view: &dyn View) -> Result<SnapshotMeta, StoreError> {
-    let last_log_id: Option<LogId> = decode(view, APPLIED)?;
-    let last_membership: Option<StoredMembership> = decode(view, MEMBERSHIP)?;
-    Ok(SnapshotMeta { last_log_id, last_membership: last_membership.unwrap_or_default() })
+    let last_log_id = decode::<wire::LogId>(view, APPLIED)?.map(LogId::from);
+    let membership = decode::<wire::StoredMembership>(view, MEMBERSHIP)?.map(StoredMembership::try_from);
+    let last_membership = membership.transpose().map_err(|_| damaged(MEMBERSHIP))?.unwrap_or_default();
+    Ok(SnapshotMeta { last_log_id, last_membership })
 }
 
 /// Returns the highest namenode id ever used, or 0 before the first membership.

@@ -19,7 +19,7 @@ use tonic::Status;
 
 use super::snapshot::Received;
 use super::snapshot_send::MAX_PATIENCE;
-use super::types::Progress;
+use super::wire::Progress;
 use crate::repeated_log::RepeatedLog;
 use crate::store::snapshot_format;
 

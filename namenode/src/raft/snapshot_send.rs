@@ -21,10 +21,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::contact::Contact;
-use super::network::{accept, decode};
+use super::network::accept;
 use super::retention::Hold;
 use super::snapshot_receive::PART_TIMEOUT;
-use super::types::{Progress, Vote};
+use super::wire::{Progress, Vote, decode};
 use crate::store::snapshot_format::Encoder;
 
 /// Number of parts buffered between the store's reader and the network.
@@ -216,7 +216,6 @@ impl Transfer {
         if self.source.view.is_none() {
             self.source.progressed = Instant::now();
         }
-        // The library's answer is the vote and nothing else.
         self.read(answer?.into_inner())
     }
 

@@ -18,8 +18,9 @@ use prost::Message;
 use super::GroupSettings;
 use super::observer::Observer;
 use super::retention::Retention;
-use super::snapshot::{self, APPLIED, Builder, Content, HIGHEST_ID, MEMBERSHIP, Snapshot, put};
+use super::snapshot::{self, APPLIED, Builder, Content, HIGHEST_ID, Snapshot, put, put_membership};
 use super::types::{Entry, LogId, Outcomes, SnapshotMeta, StoredMembership, Types};
+use super::wire;
 use crate::disk_watchdog;
 use crate::fatal::{self, FatalSignal};
 use crate::leader::inode_leases::InodeLeases;
@@ -136,7 +137,7 @@ pub(super) fn apply(
                 }
             }
             match entries.last() {
-                Some(last) => put(txn, APPLIED, &last.log_id),
+                Some(last) => put(txn, APPLIED, &wire::LogId::from(last.log_id)),
                 None => Ok(()),
             }
         })?;
@@ -178,7 +179,7 @@ fn apply_entry(
             let highest = highest.max(snapshot::highest_id(txn)?);
             put(txn, HIGHEST_ID, &highest)?;
             let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
-            put(txn, MEMBERSHIP, &stored)?;
+            put_membership(txn, &stored)?;
             Ok(Outcomes::default())
         }
     }

@@ -3,17 +3,16 @@
 use std::fmt;
 use std::io;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use cairn_proto::fs::Outcome;
 use openraft::entry::RaftEntry;
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
 use openraft::{BasicNode, EntryPayload, OptionalSend, RaftTypeConfig};
-use prost::Message;
-use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::runtime::Runtime;
-use crate::log::{Position, Record};
+use super::wire;
+use crate::log::{Log, Position, Record};
 
 /// At most one leader per term, as in the Raft paper: a term identifies its leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,10 +25,12 @@ impl RaftTypeConfig for Types {
     type Node = BasicNode;
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
-    type Vote = openraft::Vote<LeaderId<u64, u64>>;
-    type Payload = EntryPayload<Proposal, u64, BasicNode>;
-    type Entry = openraft::Entry<CommittedLeaderId<u64>, Self::Payload>;
-    type AsyncRuntime = Runtime;
+    type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, BasicNode>;
+    type Payload = EntryPayload<Proposal, Membership>;
+    type Entry = Entry;
+    type AsyncRuntime = openraft::TokioRuntime;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>
     where
@@ -42,28 +43,17 @@ impl RaftTypeConfig for Types {
 }
 
 /// A log id of this group.
-pub type LogId = openraft::type_config::alias::LogIdOf<Types>;
+pub type LogId = openraft::LogId<CommittedLeaderId<u64>>;
 /// A vote of this group.
-pub type Vote = openraft::type_config::alias::VoteOf<Types>;
+pub type Vote = openraft::Vote<LeaderId<u64, u64>>;
 /// An entry of this group's log.
-pub type Entry = openraft::type_config::alias::EntryOf<Types>;
+pub type Entry = openraft::Entry<CommittedLeaderId<u64>, EntryPayload<Proposal, Membership>>;
+/// The members of this group.
+pub type Membership = openraft::Membership<u64, BasicNode>;
 /// A membership and its position in the log.
-pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, Membership>;
 /// Metadata of a snapshot: the last entry and membership that it covers.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
-/// A request for a vote on the wire, after whether it is a pre-vote.
-pub type VoteMessage = (bool, openraft::raft::VoteRequest<Types>);
-/// The first message of a snapshot on the wire, with the sender's vote.
-pub type SnapshotHead = (Vote, SnapshotMeta);
-
-/// The answer to `SnapshotProgress` on the wire.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub enum Progress {
-    /// So many bytes of the snapshot are on the receiver's disk. A busy one still receives or installs a snapshot.
-    Received { bytes: u64, is_busy: bool },
-    /// The receiver has this state or a later one, and this vote.
-    Installed(Vote),
-}
 
 /// An encoded `CommandBatch`, which is not decoded on its way through the log and the network.
 #[derive(Clone, PartialEq, Eq)]
@@ -115,36 +105,6 @@ impl Visitor<'_> for ProposalVisitor {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Outcomes(pub Vec<Outcome>);
 
-impl Serialize for Outcomes {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(Message::encode_to_vec))
-    }
-}
-
-impl<'de> Deserialize<'de> for Outcomes {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Outcomes, D::Error> {
-        deserializer.deserialize_seq(OutcomesVisitor)
-    }
-}
-
-struct OutcomesVisitor;
-
-impl<'de> Visitor<'de> for OutcomesVisitor {
-    type Value = Outcomes;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("encoded outcomes")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Outcomes, A::Error> {
-        let mut outcomes = Vec::new();
-        while let Some(bytes) = sequence.next_element::<Vec<u8>>()? {
-            outcomes.push(Outcome::decode(bytes.as_slice()).map_err(A::Error::custom)?);
-        }
-        Ok(Outcomes(outcomes))
-    }
-}
-
 // Types of records: the first byte of the payload.
 const BLANK: u8 = 0;
 const BATCH: u8 = 1;
@@ -160,22 +120,22 @@ pub fn log_id(at: Position) -> LogId {
     LogId::new_term_index(at.term, at.index)
 }
 
+/// Returns the last vote that is saved in a log, or on its way to the disk.
+pub fn saved_vote(log: &Log) -> io::Result<Option<Vote>> {
+    log.vote().map(|bytes| wire::decode::<wire::Vote>(&bytes).map(Vote::from)).transpose()
+}
+
 /// Encodes an entry as a record of the log.
-pub fn to_record(entry: &Entry) -> io::Result<Record> {
+pub fn to_record(entry: &Entry) -> Record {
+    let tagged = |kind: u8, content: &[u8]| Bytes::from([&[kind], content].concat());
     let payload = match &entry.payload {
         EntryPayload::Blank => Bytes::from_static(&[BLANK]),
-        EntryPayload::Normal(batch) => {
-            let mut bytes = BytesMut::with_capacity(1 + batch.0.len());
-            bytes.put_u8(BATCH);
-            bytes.put_slice(&batch.0);
-            bytes.freeze()
-        }
-        EntryPayload::Membership(membership) => {
-            let bytes = postcard::to_extend(membership, vec![MEMBERSHIP]).map_err(io::Error::other)?;
-            Bytes::from(bytes)
+        EntryPayload::Normal(batch) => tagged(BATCH, &batch.0),
+        EntryPayload::Membership(members) => {
+            tagged(MEMBERSHIP, &wire::encode(&wire::Membership::from(members)))
         }
     };
-    Ok(Record { at: position(&entry.log_id), payload })
+    Record { at: position(&entry.log_id), payload }
 }
 
 /// Decodes the entry of a record.
@@ -188,7 +148,9 @@ pub fn to_entry(record: &Record) -> io::Result<Entry> {
         Some(&BLANK) => EntryPayload::Blank,
         Some(&BATCH) => EntryPayload::Normal(Proposal(record.payload.slice(1..))),
         Some(&MEMBERSHIP) => {
-            EntryPayload::Membership(postcard::from_bytes(&record.payload[1..]).map_err(|_| unknown())?)
+            let members =
+                wire::decode::<wire::Membership>(&record.payload[1..]).and_then(Membership::try_from);
+            EntryPayload::Membership(members.map_err(|_| unknown())?)
         }
         _ => return Err(unknown()),
     };
@@ -199,12 +161,10 @@ pub fn to_entry(record: &Record) -> io::Result<Entry> {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use openraft::Membership;
-
     use super::*;
 
     #[test]
-    fn entries_come_back_from_the_log_and_the_wire() {
+    fn entries_come_back_from_the_log() {
         let nodes = BTreeMap::from([(1, BasicNode::new("a:1")), (2, BasicNode::new("b:1"))]);
         let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
         let payloads = [
@@ -214,18 +174,9 @@ mod tests {
         ];
         for (index, payload) in payloads.into_iter().enumerate() {
             let entry = Entry::new(LogId::new_term_index(3, index as u64), payload);
-            assert_eq!(to_entry(&to_record(&entry).unwrap()).unwrap(), entry);
-            let bytes = postcard::to_allocvec(&entry).unwrap();
-            assert_eq!(postcard::from_bytes::<Entry>(&bytes).unwrap(), entry);
+            assert_eq!(to_entry(&to_record(&entry)).unwrap(), entry);
         }
         let strange = Record { at: Position { index: 0, term: 0 }, payload: Bytes::from_static(&[9]) };
         assert!(to_entry(&strange).is_err());
-    }
-
-    #[test]
-    fn outcomes_come_back() {
-        let outcomes = Outcomes(vec![Outcome::default(), Outcome { result: None }]);
-        let bytes = postcard::to_allocvec(&outcomes).unwrap();
-        assert_eq!(postcard::from_bytes::<Outcomes>(&bytes).unwrap(), outcomes);
     }
 }

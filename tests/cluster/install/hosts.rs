@@ -147,14 +147,7 @@ impl Hosts {
             {
                 // These hosts have no PAM.
                 let start = start
-                    .replace("runuser -u cairn --", "setpriv --reuid cairn --regid cairn --clear-groups")
-                    .replace(
-                        " namenode --config",
-                        &format!(
-                            " namenode --election-timeout {} --config",
-                            crate::support::ELECTION_TIMEOUT
-                        ),
-                    );
+                    .replace("runuser -u cairn --", "setpriv --reuid cairn --regid cairn --clear-groups");
                 self.ok(
                     who,
                     &format!("{start} >> /tmp/cairn-{role}.log 2>&1 & echo $! > /pids/cairn-{role}"),

@@ -178,6 +178,8 @@ pub struct Plan {
     pub initial_level: u32,
     /// The racks of the first datanodes. The others share one.
     pub racks: &'static [&'static str],
+    /// Whether the namenodes have the default election timeout and heartbeat interval.
+    pub has_default_timeouts: bool,
     /// The storage classes of the first datanodes. The others have none.
     pub classes: Vec<DiskClasses>,
 }
@@ -257,6 +259,7 @@ impl Plan {
             audit_interval: if end_random.chance(10) { 1 } else { 32 },
             namenode_latency_ms,
             racks: &[],
+            has_default_timeouts: false,
             classes: if has_classes { CLASSES.to_vec() } else { Vec::new() },
             chunk_size: *random.pick(&[24 << 10, 24 << 10, 160 << 10]),
         }

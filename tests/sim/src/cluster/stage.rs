@@ -180,6 +180,13 @@ impl Stage {
         self.change(move |cluster| cluster.plan.racks = racks).await;
     }
 
+    /// Restarts the namenodes with the default election timeout and heartbeat interval.
+    pub async fn use_default_timeouts(&self) {
+        self.kill(&self.namenodes).await;
+        self.change(|cluster| cluster.plan.has_default_timeouts = true).await;
+        self.start(&self.namenodes).await;
+    }
+
     /// Sets the storage classes that the datanodes have from their next start on. From now on, no chunk may
     /// [lose protection](crate::invariants::moves).
     pub async fn set_classes(&self, classes: Vec<DiskClasses>) {

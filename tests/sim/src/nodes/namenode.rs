@@ -34,7 +34,7 @@ pub fn config(address: &str, peers: &[String], disk: SharedDisk, env: Env, plan:
     let log_entries = plan.log_retain_entries;
     // A successor that is elected early meets a leader that has not noticed yet.
     let min_election_ms = if plan.faults.contains(&Fault::LateAnswers) { MIN_ELECTION_MS } else { 600 };
-    Config {
+    let config = Config {
         dir: directory(),
         listen: address.parse().expect("an address of the simulation"),
         advertise: address.to_owned(),
@@ -61,7 +61,10 @@ pub fn config(address: &str, peers: &[String], disk: SharedDisk, env: Env, plan:
         disk,
         host: env,
         ..Config::default()
-    }
+    };
+
+    let Config { election_timeout_ms, heartbeat_ms, .. } = Config::default();
+    if plan.has_default_timeouts { Config { election_timeout_ms, heartbeat_ms, ..config } } else { config }
 }
 
 /// Runs the namenode until `stop` is set or the namenode fails.

@@ -1,5 +1,9 @@
 //! The leader's lease, within which no other namenode is elected.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::actor::{Actor, Group};
 use super::{Outcome, pause};
 use crate::cluster::stage::Stage;
@@ -51,5 +55,40 @@ pub async fn a_restarted_leader_needs_an_election(stage: &Stage) -> Outcome {
     stage.start(&[before.leader]).await;
     ensure!(client.exists("last").await?, "an acknowledged directory is missing");
     ensure!(client.group().await?.term > before.term, "the leader goes on in its old term");
+    Ok(())
+}
+
+pub async fn namenodes_that_are_busy_for_a_second_keep_their_leader(stage: &Stage) -> Outcome {
+    stage.use_default_timeouts().await;
+    let client = Actor::new(stage).await?;
+    client.make_directory("first").await?;
+    let before = client.group().await?;
+
+    for busy in [&[before.leader][..], &before.followers[..1], &before.followers, &stage.namenodes] {
+        busy.iter().for_each(|&namenode| stage.freeze(namenode, Duration::from_secs(1)));
+        pause(100).await;
+        client.make_directory(&format!("{busy:?}")).await?;
+        pause(3_000).await;
+        ensure!(client.group().await?.term == before.term, "an election follows a pause of {busy:?}");
+    }
+    Ok(())
+}
+
+pub async fn writes_resume_within_two_seconds_of_a_leaders_death(stage: &Stage) -> Outcome {
+    stage.use_default_timeouts().await;
+    let client = Actor::new(stage).await?;
+
+    for round in 0..5 {
+        client.make_directory(&format!("before-{round}")).await?;
+        let leader = client.group().await?.leader;
+
+        let killed = Instant::now();
+        stage.kill(&[leader]).await;
+        client.make_directory(&format!("after-{round}")).await?;
+        ensure!(killed.elapsed() < Duration::from_secs(2), "a write waits for {:?}", killed.elapsed());
+
+        stage.start(&[leader]).await;
+        pause(3_000).await;
+    }
     Ok(())
 }

@@ -91,6 +91,8 @@ pub const ALL: &[Scenario] = scenarios![
     leaders::late_answers_do_not_extend_a_lease,
     leaders::a_leader_keeps_its_lease_over_slow_links,
     leaders::a_restarted_leader_needs_an_election,
+    leaders::namenodes_that_are_busy_for_a_second_keep_their_leader,
+    leaders::writes_resume_within_two_seconds_of_a_leaders_death,
     links::a_slow_distant_link_carries_each_byte_once,
     links::a_client_works_with_slow_name_resolution,
     sessions::the_delegation_of_a_tree_ends_the_leases_on_its_files,
