@@ -2,7 +2,8 @@
 
 The manual is in docs/, and the book for contributors in docs/internals/; their sites are nested in the same way.
 Chapters from outside docs/ move to project/ in their book, and links to source files become plain text.
-A broken link or anchor, or a page that its book's SUMMARY.md lacks, fails the build.
+A broken link or anchor, or a page that its book's SUMMARY.md lacks, fails the build. So does a link from the manual
+into the other book: a user's page has to answer its question by itself.
 """
 
 import json
@@ -17,6 +18,10 @@ Chapter = dict[str, Any]
 
 DOCS = Path(__file__).resolve().parent
 INTERNALS = DOCS / "internals"
+# These pages address contributors, too, so they may link to both books.
+SHARED_PAGES = {DOCS / "README.md", DOCS.parent / "README.md", DOCS.parent / "CHANGELOG.md"}
+# Three remedies on this page still point to the protocols.
+SHARED_PAGES.add(DOCS / "health.md")
 FENCED = r"^ *```.*?^ *```"
 # Code is matched first, so that brackets in it are not taken for links.
 LINK = re.compile(FENCED + r"|`[^`]*`|\[(?P<text>[^\[\]]*)\]\((?P<target>[^):\s]+)\)", re.M | re.S)
@@ -49,6 +54,11 @@ def site_path(file: Path) -> Path:
     return path.with_name("index.md") if path.name == "README.md" else path
 
 
+def leaves_manual(page: Path, target: Path) -> bool:
+    is_for_users = BOOK_OF[page] == DOCS and page not in SHARED_PAGES
+    return is_for_users and (BOOK_OF.get(target) == INTERNALS or target.is_relative_to(INTERNALS))
+
+
 def rewrite(page: Path, content: str, errors: list[str]) -> str:
     def link(match: re.Match[str]) -> str:
         if not match["target"]:
@@ -58,6 +68,10 @@ def rewrite(page: Path, content: str, errors: list[str]) -> str:
         file = (page.parent / name).resolve() if name else page
         if not file.exists() or (anchor and file.suffix == ".md" and anchor not in anchors(file)):
             errors.append(f"{page}: broken link: {match['target']}")
+            return match[0]
+
+        if leaves_manual(page, file):
+            errors.append(f"{page}: link into the book for contributors: {match['target']}; state the fact here")
             return match[0]
 
         if file in BOOK_OF or file.parent == DOCS / "images":
