@@ -10,6 +10,7 @@ use super::chunk_health::{ChunkView, Obstacle, evaluate};
 use super::placement::{Filter, crowding, draw, takes_copy};
 use super::random::Random;
 use super::repair::Copy;
+use super::trash::Place;
 use super::{Node, Nodes, misplacement};
 
 /// What brings a chunk closer to its classes.
@@ -60,6 +61,15 @@ impl ChunkView {
 /// Returns the next step for a sealed chunk; `None` if it is as close to its classes as its stripe allows, or if repair
 /// comes first.
 pub fn next_step(chunk: &ChunkView, nodes: &Nodes) -> Option<Step> {
+    next_step_among(chunk, nodes, &|_| true)
+}
+
+/// As [`next_step`], as if only the places that `may_enter` accepts had room.
+pub(super) fn next_step_among(
+    chunk: &ChunkView,
+    nodes: &Nodes,
+    may_enter: &dyn Fn(Place) -> bool,
+) -> Option<Step> {
     if chunk.classes.is_any() || !chunk.live {
         return None;
     }
@@ -75,32 +85,43 @@ pub fn next_step(chunk: &ChunkView, nodes: &Nodes) -> Option<Step> {
         return unknown.iter().any(|node| is_live(nodes, *node)).then_some(Step::Learn);
     }
 
-    let actions = evaluate(chunk, nodes);
-    let can_be_repaired = actions.lack > 0 && actions.obstacle.is_none();
-    if can_be_repaired || actions.surplus.is_some() || !actions.delete.is_empty() {
+    if repair_comes_first(chunk, nodes) {
         return None;
     }
+    let has_room =
+        |node: u32, class| takes(&nodes[&node], class, chunk.length) && may_enter(Place { node, class });
 
     // The choice ignores the load, so that the next leader repeats a relocation whose result was lost.
     for &class in &unmet {
         let mut movable = chunk.movable_to(class, nodes).into_iter();
-        if let Some(node) = movable.find(|node| takes(&nodes[node], class, chunk.length)) {
+        if let Some(node) = movable.find(|node| has_room(*node, class)) {
             return Some(Step::Relocate(node, class));
         }
     }
 
-    // Otherwise the old replica would not be dropped after a copy.
-    let is_complete = holders.len() == chunk.wanted
-        && holders.iter().all(|node| is_live(nodes, *node))
-        && chunk.stripe.is_some() == chunk.coding().is_some()
-        && chunk.others.iter().all(|part| part.good.iter().any(|node| is_live(nodes, *node)));
-    if !is_complete {
+    if !is_complete(chunk, nodes) {
         return None;
     }
-    let possible = unmet.into_iter().find(|class| {
-        places(chunk, nodes, *class, |_, node| takes(node, *class, chunk.length)).next().is_some()
-    });
+    let possible = unmet
+        .into_iter()
+        .find(|class| places(chunk, nodes, *class, |to, _| has_room(to, *class)).next().is_some());
     possible.map(Step::Copy).or_else(|| blocked(chunk, nodes, first))
+}
+
+/// Whether repair is about to add or remove a replica.
+pub(super) fn repair_comes_first(chunk: &ChunkView, nodes: &Nodes) -> bool {
+    let actions = evaluate(chunk, nodes);
+    let can_be_repaired = actions.lack > 0 && actions.obstacle.is_none();
+    can_be_repaired || actions.surplus.is_some() || !actions.delete.is_empty()
+}
+
+/// Whether all replicas and all parts of the stripe are live. Otherwise the old replica would not be dropped after a copy.
+pub(super) fn is_complete(chunk: &ChunkView, nodes: &Nodes) -> bool {
+    let holders = chunk.staying(nodes);
+    holders.len() == chunk.wanted
+        && holders.iter().all(|node| is_live(nodes, *node))
+        && chunk.stripe.is_some() == chunk.coding().is_some()
+        && chunk.others.iter().all(|part| part.good.iter().any(|node| is_live(nodes, *node)))
 }
 
 /// Returns [`Step::Blocked`], unless only its former stripe holds a replica back: the cluster lacks nothing then.
@@ -171,7 +192,7 @@ fn places<'a>(
 }
 
 /// Whether the chunk and its stripe are spread at least as well with a replica on `to` instead of `from`.
-fn keeps_spread(chunk: &ChunkView, nodes: &Nodes, from: u32, to: u32) -> bool {
+pub(super) fn keeps_spread(chunk: &ChunkView, nodes: &Nodes, from: u32, to: u32) -> bool {
     let is_no_closer_to = |others: &[u32]| {
         let (rack_before, host_before) = crowding(nodes, others, &nodes[&from]);
         let (rack_after, host_after) = crowding(nodes, others, &nodes[&to]);
@@ -190,7 +211,7 @@ fn keeps_spread(chunk: &ChunkView, nodes: &Nodes, from: u32, to: u32) -> bool {
     is_no_closer_to(&rest) && keeps_stripe && excess(&[&rest[..], &[to]].concat()) <= excess(&holders)
 }
 
-fn is_live(nodes: &Nodes, node: u32) -> bool {
+pub(super) fn is_live(nodes: &Nodes, node: u32) -> bool {
     nodes.get(&node).is_some_and(|node| node.liveness == Liveness::Live)
 }
 

@@ -15,6 +15,7 @@ mod class_space;
 pub mod class_supply;
 pub mod commit_recovery;
 pub mod compact;
+pub mod displacement;
 pub mod garbage;
 pub mod inventory_walk;
 pub mod liveness;

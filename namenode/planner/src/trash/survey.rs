@@ -82,6 +82,11 @@ impl Survey {
         self.unused.get(&id).is_some_and(|(_, claim)| *claim == Claim::Trash)
     }
 
+    /// Lists the chunks from an id on whose files are all in the trash, and that a snapshot has, too.
+    pub fn in_snapshots(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.unused.range(from..).filter(|(_, (_, claim))| *claim == Claim::Snapshots).map(|(id, _)| *id)
+    }
+
     /// Returns the strongest user of a chunk with these counts, if it has one.
     pub fn claim_on(&self, id: u64, live_bytes: u64, kept_bytes: u64) -> Option<Claim> {
         let of_files = match self.unused.get(&id) {

@@ -31,6 +31,11 @@ impl TrashSpace {
         *self = TrashSpace { survey, surveyed_bytes, departed_bytes, ..*self };
     }
 
+    /// Whether files that the survey has found in the trash may have been restored.
+    pub fn has_shrunk(&self) -> bool {
+        self.departed_bytes > 0
+    }
+
     /// Whether the trash has got bytes that no survey has seen.
     pub fn has_grown(&self, stats: &FsStats) -> bool {
         size(stats) + self.departed_bytes > self.surveyed_bytes

@@ -4,21 +4,22 @@
 //! chunk leaves the queue with each order, and returns when its changed record is read. Chunks that cannot move take no
 //! place in it, and the more of them a pass finds, the later the next one begins.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_planner::Nodes;
 use cairn_planner::chunk_health::{ChunkView, Obstacle};
-use cairn_planner::class_moves::{Step, next_step, plan_copy, takes};
+use cairn_planner::class_moves::{Step, plan_copy, takes};
+use cairn_planner::displacement::Pressure;
 use cairn_planner::repair::Copy;
 use cairn_planner::repair_queue::RepairQueue;
-use cairn_planner::scheduler::{Role, Task, TaskId, Work};
-use cairn_planner::trash::Claim;
+use cairn_planner::scheduler::{Role, Work};
+use cairn_planner::trash::{Claim, Place};
 use cairn_proto::fs::Liveness;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode};
 
-use super::order_move;
+use super::{order_move, order_relocation};
 use crate::replication::datanodes::orders::{OrderKind, PendingOrder, SEALS_PER_NODE, doubts_sources};
 use crate::replication::datanodes::replicas::{CHUNKS_PER_ROUND, Replicas};
 use crate::replication::scans::reading::ScannedRange;
@@ -48,6 +49,8 @@ struct Pass {
     openings: Vec<(u32, StorageClass)>,
     /// Number of chunks that it has not queued.
     idle: u64,
+    /// Of those, the ones that only snapshots have, and that find no room.
+    parked: u64,
     blocked: BTreeMap<StorageClass, Blocked>,
 }
 
@@ -64,16 +67,25 @@ pub struct ClassMoves {
     queue: BTreeMap<u64, Queued>,
     /// Chunk id from which the next round goes through the queue.
     from: u64,
-    /// The blocked chunks among those that were read in this round.
+    /// The blocked chunks of files among those that were read in this round.
     obstacles: BTreeMap<u64, (StorageClass, Obstacle)>,
+    /// The same of snapshots.
+    parked: BTreeSet<u64>,
     current: Pass,
     last: Pass,
+    /// What the last pass means for the data of snapshots.
+    pub pressure: Pressure,
 }
 
 impl ClassMoves {
     /// Returns the chunks that could not move in the last pass, by the class that they lack.
     pub fn blocked(&self) -> &BTreeMap<StorageClass, Blocked> {
         &self.last.blocked
+    }
+
+    /// Returns the number of chunks of snapshots that stayed off their class in the last pass. Nobody waits for them.
+    pub fn parked(&self) -> u64 {
+        self.last.parked
     }
 
     /// Returns the class on which a chunk that was just read finds no room.
@@ -85,9 +97,12 @@ impl ClassMoves {
     pub fn update(&mut self, id: u64, chunk: Option<&ChunkView>, nodes: &Nodes, now_ms: u64) {
         let since_ms = self.queue.remove(&id).map_or(now_ms, |queued| queued.since_ms);
         let Some(chunk) = chunk else { return };
-        match next_step(chunk, nodes) {
+        match self.pressure.next_step(chunk, nodes) {
             Some(Step::Blocked(class, obstacle)) if chunk.claim == Claim::Files => {
                 self.obstacles.insert(id, (class, obstacle));
+            }
+            Some(Step::Blocked(..)) if chunk.claim == Claim::Snapshots => {
+                self.parked.insert(id);
             }
             Some(Step::Blocked(..)) => {}
             // Its classes are still learned, so that it can give way on them.
@@ -103,7 +118,7 @@ impl ClassMoves {
     pub fn scan_interval_ms(&mut self, listed: u64, nodes: &Nodes, chunk_size: u64) -> Option<u64> {
         if listed == 0 {
             self.current = Pass::default();
-            self.last = Pass::default();
+            self.end_pass(chunk_size);
         }
         if listed == 0 || self.queue.len() >= MAX_QUEUED / 2 {
             return None;
@@ -121,6 +136,7 @@ impl ClassMoves {
             self.current.openings = openings(nodes, chunk_size);
         }
         self.current.idle += range.ids.iter().filter(|id| !self.queue.contains_key(*id)).count() as u64;
+        self.current.parked += range.ids.iter().filter(|id| self.parked.contains(*id)).count() as u64;
 
         // A datanode that has yet to report to this leader may have room.
         if nodes.values().all(|node| node.liveness != Liveness::Unknown) {
@@ -134,24 +150,35 @@ impl ClassMoves {
         }
 
         if range.next == 0 {
-            self.last = std::mem::take(&mut self.current);
+            self.end_pass(chunk_size);
         }
+    }
+
+    fn end_pass(&mut self, chunk_size: u64) {
+        self.last = std::mem::take(&mut self.current);
+        let short = self.last.blocked.iter().filter(|(_, blocked)| blocked.lack_space > 0);
+        self.pressure.set_short(short.map(|(class, _)| *class), chunk_size);
     }
 
     /// Orders the steps that the scheduler admits, and ends the round.
     pub fn step(&mut self, replicas: &mut Replicas, repairs: &RepairQueue, now_ms: u64) {
         self.obstacles.clear();
+        self.parked.clear();
+        self.pressure.prune(now_ms);
+
         let in_turn = self.queue.range(self.from..).chain(self.queue.range(..self.from));
         let ids: Vec<u64> = in_turn.map(|(id, _)| *id).take(CHUNKS_PER_ROUND).collect();
         self.from = ids.last().map_or(0, |last| last + 1);
 
         for id in ids {
-            let queued = &self.queue[&id];
+            let (queued, pressure) = (&self.queue[&id], &mut self.pressure);
             let is_done = is_settled(replicas, repairs, id, &queued.chunk)
                 && match queued.step {
                     Step::Learn => learn(replicas, id, &queued.chunk, now_ms),
-                    Step::Relocate(node, class) => relocate(replicas, id, queued, node, class, now_ms),
-                    Step::Copy(class) => copy(replicas, id, queued, class, now_ms),
+                    Step::Relocate(node, class) => {
+                        relocate(replicas, pressure, id, queued, Place { node, class }, now_ms)
+                    }
+                    Step::Copy(class) => copy(replicas, pressure, id, queued, class, now_ms),
                     Step::Blocked(..) => true,
                 };
             if is_done || now_ms >= queued.since_ms + TURN_MS {
@@ -172,7 +199,7 @@ fn openings(nodes: &Nodes, chunk_size: u64) -> Vec<(u32, StorageClass)> {
 }
 
 /// Whether nothing is about to change the chunk's replicas, or the places of its stripe: two parts could meet on one host.
-fn is_settled(replicas: &Replicas, repairs: &RepairQueue, id: u64, chunk: &ChunkView) -> bool {
+pub(super) fn is_settled(replicas: &Replicas, repairs: &RepairQueue, id: u64, chunk: &ChunkView) -> bool {
     let is_moving = |part: &u64| {
         replicas.in_flight.targets_of(*part).next().is_some()
             || replicas.rechecks.contains(part)
@@ -215,12 +242,13 @@ fn learn(replicas: &mut Replicas, id: u64, chunk: &ChunkView, now_ms: u64) -> bo
 /// Orders a move within a datanode. Returns false if the chunk has to wait.
 fn relocate(
     replicas: &mut Replicas,
+    pressure: &mut Pressure,
     id: u64,
     queued: &Queued,
-    node: u32,
-    class: StorageClass,
+    to: Place,
     now_ms: u64,
 ) -> bool {
+    let node = to.node;
     if ![Role::Source, Role::Target]
         .into_iter()
         .all(|role| replicas.scheduler.admits(Work::Balance, role, node))
@@ -229,46 +257,52 @@ fn relocate(
     }
 
     let length = queued.chunk.length;
-    if confirm(replicas, id, queued)
+    if confirm(replicas, pressure, id, queued)
         && !replicas.copy_failures.is_delayed(id, node, now_ms)
-        && replicas.send(node, id, OrderKind::Relocate { class, length }, length, now_ms)
+        && order_relocation(replicas, id, to, length, now_ms)
     {
-        tracing::debug!(chunk = id, node, %class, length, "relocation ordered");
-        replicas
-            .scheduler
-            .start(TaskId::Replica(id, node), Task::transfer(Work::Balance, node, node, length));
-        replicas.registry.promise(node, class, length);
+        pressure.note_arrival(to, length);
     }
     true
 }
 
 /// Orders a copy to another datanode. Returns false if the chunk has to wait.
-fn copy(replicas: &mut Replicas, id: u64, queued: &Queued, class: StorageClass, now_ms: u64) -> bool {
+fn copy(
+    replicas: &mut Replicas,
+    pressure: &mut Pressure,
+    id: u64,
+    queued: &Queued,
+    class: StorageClass,
+    now_ms: u64,
+) -> bool {
+    let nodes = &replicas.registry.nodes;
+    let may_enter = |node: u32| pressure.admits(&queued.chunk, nodes, Place { node, class });
     let may_send = |node: u32| replicas.scheduler.admits(Work::Balance, Role::Source, node);
     let may_receive = |node: u32| {
         replicas.scheduler.admits(Work::Balance, Role::Target, node)
             && !replicas.is_busy(id, node)
             && !replicas.copy_failures.is_delayed(id, node, now_ms)
+            && may_enter(node)
     };
-    let nodes = &replicas.registry.nodes;
     let Some(copy) = plan_copy(id, &queued.chunk, nodes, class, rand::random(), &may_send, &may_receive)
     else {
         // It does not wait for a class that has filled up meanwhile.
-        return !nodes.values().any(|node| takes(node, class, queued.chunk.length));
+        return !nodes.iter().any(|(to, node)| takes(node, class, queued.chunk.length) && may_enter(*to));
     };
 
     let Copy { target, length, .. } = copy;
     let source = copy.sources[0];
-    if confirm(replicas, id, queued) && order_move(replicas, copy, source, now_ms) {
+    if confirm(replicas, pressure, id, queued) && order_move(replicas, copy, source, now_ms) {
         tracing::debug!(chunk = id, target, %class, length, "copy to a storage class ordered");
+        pressure.note_arrival(Place { node: target, class }, length);
         replicas.registry.promise(target, class, length);
     }
     true
 }
 
 /// Returns whether a queued step is still right for the datanodes as they are now. If not, the chunk is read again.
-fn confirm(replicas: &mut Replicas, id: u64, queued: &Queued) -> bool {
-    let is_right = next_step(&queued.chunk, &replicas.registry.nodes) == Some(queued.step);
+fn confirm(replicas: &mut Replicas, pressure: &Pressure, id: u64, queued: &Queued) -> bool {
+    let is_right = pressure.next_step(&queued.chunk, &replicas.registry.nodes) == Some(queued.step);
     if !is_right {
         replicas.recheck(id);
     }

@@ -1,8 +1,8 @@
 //! Jobs that move healthy replicas, with the budget that repair leaves.
 //!
 //! A move is a copy ([`order_move`]), after which repair removes the replica that has become surplus. Each reason to move is a job
-//! in [`Moves`]: [`class_moves`] for storage classes, which [`aging`] changes, and [`balancer`] for full datanodes. Decommissioning
-//! needs no job: to repair, the replicas on a leaving datanode do not count.
+//! in [`Moves`]: [`class_moves`] for storage classes, which [`aging`] changes, [`displacements`] for snapshots on a full class,
+//! and [`balancer`] for full datanodes. Decommissioning needs no job: to repair, the replicas on a leaving datanode do not count.
 //!
 //! A job asks for its chunks in `round/request.rs`, orders copies in [`Moves::step`], and names the replica that is to go in
 //! [`Moves::source_of`].
@@ -10,17 +10,20 @@
 pub mod aging;
 mod balancer;
 mod class_moves;
+mod displacements;
 
 use cairn_planner::chunk_health::ChunkView;
 use cairn_planner::repair::Copy;
 use cairn_planner::repair_queue::RepairQueue;
 use cairn_planner::scheduler::{Task, TaskId, Work};
+use cairn_planner::trash::Place;
 use cairn_proto::store::{Chunk, Meta};
 
 use self::aging::Reviews;
 use self::balancer::Balancer;
 pub use self::class_moves::Blocked;
 use self::class_moves::ClassMoves;
+use self::displacements::Displacements;
 use crate::replication::datanodes::orders::OrderKind;
 use crate::replication::datanodes::replicas::Replicas;
 use crate::replication::now::Now;
@@ -33,6 +36,7 @@ use crate::replication::space::stripes::Stripes;
 pub struct Moves {
     pub reviews: Reviews,
     pub class_moves: ClassMoves,
+    pub displacements: Displacements,
     pub balancer: Balancer,
 }
 
@@ -61,13 +65,20 @@ impl Moves {
                 && !stripes.expects_stripe(id, record, now.ms)
                 && !aging::expects_new_classes(&replicas.settings, meta, record, now.ns)
         };
-        let view = chunk.filter(may_move).map(|chunk| chunk.view);
-        self.class_moves.update(id, view, &replicas.registry.nodes, now.ms);
+        let (chunk, nodes) = (chunk.filter(may_move), &replicas.registry.nodes);
+        self.class_moves.update(id, chunk.map(|chunk| chunk.view), nodes, now.ms);
+
+        // Only a survey tells that the files of a chunk, or of its stripe, are in the trash.
+        let is_claim_sure = |SealedChunk { record, .. }: &SealedChunk<'_>| {
+            !replicas.trash.has_shrunk() || (record.live_bytes == 0 && record.stripe.is_none())
+        };
+        let view = chunk.filter(is_claim_sure).map(|chunk| chunk.view);
+        self.displacements.update(id, view, &self.class_moves.pressure, nodes);
     }
 
     /// Returns the datanode that is to give up its replica after a move. Without one, repair chooses by placement and class.
     pub fn source_of(&self, chunk: u64) -> Option<u32> {
-        self.balancer.source_of(chunk)
+        self.displacements.source_of(chunk).or_else(|| self.balancer.source_of(chunk))
     }
 
     /// Orders the moves that the scheduler admits.
@@ -81,6 +92,7 @@ impl Moves {
     ) {
         // Classes first: they change how full the datanodes are.
         self.class_moves.step(replicas, queue, now_ms);
+        self.displacements.step(replicas, queue, &mut self.class_moves.pressure, now_ms);
         self.balancer.step(replicas, compactor, &read.move_candidates, &read.records, now_ms);
     }
 }
@@ -95,5 +107,18 @@ fn order_move(replicas: &mut Replicas, copy: Copy, source: u32, now_ms: u64) -> 
     let task = Task::transfer(Work::Balance, source, target, length);
     replicas.scheduler.start(TaskId::Replica(chunk, target), task);
     replicas.in_flight.start(copy);
+    true
+}
+
+/// Orders the move of a replica to another class of its datanode. Returns whether the order was sent.
+fn order_relocation(replicas: &mut Replicas, id: u64, to: Place, length: u64, now_ms: u64) -> bool {
+    let Place { node, class } = to;
+    if !replicas.send(node, id, OrderKind::Relocate { class, length }, length, now_ms) {
+        return false;
+    }
+
+    tracing::debug!(chunk = id, node, %class, length, "relocation ordered");
+    replicas.scheduler.start(TaskId::Replica(id, node), Task::transfer(Work::Balance, node, node, length));
+    replicas.registry.promise(node, class, length);
     true
 }

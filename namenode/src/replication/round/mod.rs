@@ -180,6 +180,7 @@ fn count(
         Purpose::Survey => space.count_garbage(replicas, meta, GarbageKind::Surveyed, range, read, now),
         Purpose::Coding => {}
         Purpose::Classes => moves.class_moves.scanned(range, &replicas.registry.nodes, chunk_size(meta)),
+        Purpose::Displacement => moves.displacements.scanned(range),
         Purpose::Audit => {
             let problem = |id| repair.queue.get(id).or_else(|| unqueued.get(&id));
             repair.audit.count(range, read, meta, replicas, problem);

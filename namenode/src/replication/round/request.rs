@@ -61,6 +61,12 @@ fn slice(leader: &mut LeaderState, purpose: Purpose, trigger: Trigger, now_ms: u
         let rest_ms = leader.moves.class_moves.scan_interval_ms(listed, nodes, chunk_size(&leader.meta))?;
         interval_ms = interval_ms.max(rest_ms);
     }
+    if purpose == Purpose::Displacement && trigger == Trigger::Timer {
+        if !leader.moves.class_moves.pressure.can_be_relieved(&leader.replicas.registry.nodes) {
+            return None;
+        }
+        interval_ms = interval_ms.max(leader.moves.displacements.scan_interval_ms());
+    }
     let from = leader.scans.next(purpose, trigger, interval_ms, now_ms)?;
 
     let is_urgent = matches!(purpose, Purpose::Repair | Purpose::Purge);
@@ -100,6 +106,9 @@ fn sources(leader: &LeaderState, purpose: Purpose, from: u64, limit: usize) -> V
             (uncoded.into_iter().collect(), vec![remembered(&mut space.stripes.candidates(from))])
         }
         Purpose::Classes => (vec![List::OffClass], Vec::new()),
+        Purpose::Displacement => {
+            (Vec::new(), vec![Source::Kept, remembered(&mut replicas.trash.survey.in_snapshots(from))])
+        }
         Purpose::Audit => (Vec::new(), vec![Source::All]),
     };
 

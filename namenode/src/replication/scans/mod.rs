@@ -36,18 +36,21 @@ pub enum Purpose {
     Coding,
     /// Replicas to move to their storage class.
     Classes,
+    /// Chunks of snapshots that keep files from their storage class.
+    Displacement,
     /// Anything; and the figures that only all chunks together give.
     Audit,
 }
 
 impl Purpose {
-    pub const ALL: [Purpose; 7] = [
+    pub const ALL: [Purpose; 8] = [
         Purpose::Repair,
         Purpose::Purge,
         Purpose::Compaction,
         Purpose::Survey,
         Purpose::Coding,
         Purpose::Classes,
+        Purpose::Displacement,
         Purpose::Audit,
     ];
 }

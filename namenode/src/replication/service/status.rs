@@ -258,7 +258,7 @@ pub fn repair(leader: &LeaderState) -> RepairInfo {
         auditing: !leader.scans.has_caught_up(Purpose::Audit),
         waiting: totals.waiting,
         misplaced: totals.misplaced,
-        off_class: reported_sums(leader).off_class_chunks,
+        off_class: reported_sums(leader).off_class_chunks.saturating_sub(leader.moves.class_moves.parked()),
         off_class_blocked: class_status::blocked(leader).map(|one| one.lack_space + one.lack_datanodes).sum(),
         paused: PAUSED.contains(&leader.replicas.settings.copy_pace()),
     }

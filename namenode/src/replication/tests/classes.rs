@@ -1,7 +1,7 @@
 //! Replicas that move to their storage class.
 
 use cairn_metadata::classes::is_off_class;
-use cairn_proto::fs::{RaiseFeatureLevel, SetReplication, Tiering};
+use cairn_proto::fs::{CreateSnapshot, RaiseFeatureLevel, SetReplication, Tiering};
 use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::storage_class::StorageClass;
 
@@ -52,15 +52,7 @@ impl Moving {
             .until("sealed", |cluster| chunks.iter().all(|chunk| cluster.is_tidy(*chunk, &[1, 2, 3])))
             .await;
 
-        for chunk in &chunks {
-            cluster.run(Op::SetReplication(SetReplication {
-                at: Some(NodeRef { inode: ROOT_INODE, path: format!("f{chunk}").into_bytes().into() }),
-                replication: 3,
-                coding: Some(0),
-                tiering: Some(Tiering { rest: SSD.number(), ..Tiering::default() }),
-                ..SetReplication::default()
-            }));
-        }
+        chunks.iter().for_each(|chunk| put_on_ssd(&mut cluster, *chunk));
         Moving { cluster, fakes, chunks }
     }
 
@@ -74,6 +66,17 @@ impl Moving {
         };
         self.cluster.until("all are on ssd", |_| self.chunks.iter().all(is_moved)).await;
     }
+}
+
+/// Gives the file of a chunk the policy `3x@ssd`.
+fn put_on_ssd(cluster: &mut TestLeader, chunk: u64) {
+    cluster.run(Op::SetReplication(SetReplication {
+        at: Some(NodeRef { inode: ROOT_INODE, path: format!("f{chunk}").into_bytes().into() }),
+        replication: 3,
+        coding: Some(0),
+        tiering: Some(Tiering { rest: SSD.number(), ..Tiering::default() }),
+        ..SetReplication::default()
+    }));
 }
 
 #[tokio::test]
@@ -128,4 +131,50 @@ async fn balancing_keeps_the_class_of_replicas_with_and_without_a_class_policy()
     };
     moving.cluster.until("balanced", is_balanced).await;
     assert_eq!(chunks.map(|chunk| newcomer.classes.lock().of(chunk)), [SSD, HDD]);
+}
+
+#[tokio::test]
+async fn data_of_snapshots_leaves_a_full_class_for_files_and_returns_to_ample_room() {
+    let mixed: &[&[StorageClass]] = &[&[HDD, SSD], &[HDD, SSD], &[HDD, SSD]];
+    let separate: &[&[StorageClass]] = &[&[SSD], &[SSD], &[SSD], &[HDD], &[HDD], &[HDD]];
+    for disks in [mixed, separate] {
+        let mut moving = Moving::start(disks, 2).await;
+        moving.finish().await;
+        let (kept, shared) = (moving.chunks[0], moving.chunks[1]);
+        let at = Some(NodeRef { inode: ROOT_INODE, ..NodeRef::default() });
+        moving.cluster.run(Op::CreateSnapshot(CreateSnapshot { at, name: "s".into() }));
+        moving.cluster.remove(kept);
+
+        // Returns the number of replicas on `ssd`, and that of all.
+        let Moving { cluster, fakes, .. } = &mut moving;
+        let count = |cluster: &TestLeader, chunk: u64| {
+            let holders = cluster.holders(chunk);
+            assert!(holders.len() >= 3, "chunk {chunk} has lost a replica");
+            let is_on_ssd = |node: &&u32| fakes[**node as usize - 1].classes.lock().of(chunk) == SSD;
+            (holders.iter().filter(is_on_ssd).count(), holders.len())
+        };
+        let set_free =
+            |bytes: u64| fakes.iter().for_each(|fake| fake.classes.lock().available = [(SSD, bytes)].into());
+
+        // A new file finds no room.
+        set_free(0);
+        let is_full = |leader: &mut LeaderState, _: u64| {
+            leader.replicas.registry.nodes.values().all(|node| node.room_on(SSD) == 0)
+        };
+        cluster.until("full", |cluster| cluster.replication.0.with(None, is_full) == Some(true)).await;
+        let new = cluster.write();
+        put_on_ssd(cluster, new);
+        cluster.until("displaced", |cluster| count(cluster, kept) == (0, 3)).await;
+        assert_eq!(count(cluster, shared), (3, 3));
+
+        // The room suffices for the file, and nothing waits for the snapshot.
+        set_free(space().capacity / 5);
+        cluster
+            .until("at rest", |cluster| count(cluster, new) == (3, 3) && cluster.repair().off_class == 0)
+            .await;
+        assert_eq!(count(cluster, kept), (0, 3));
+
+        set_free(space().capacity / 2);
+        cluster.until("returned", |cluster| count(cluster, kept) == (3, 3)).await;
+    }
 }

@@ -27,6 +27,8 @@ pub(super) struct FakeDatanode {
 pub(super) struct FakeClasses {
     /// Of its disks. A replica is on the first, unless an order has put it elsewhere.
     pub disks: Vec<StorageClass>,
+    /// The free bytes of the disks of some classes, instead of those of the datanode.
+    pub available: BTreeMap<StorageClass, u64>,
     /// The disk of such replicas, by chunk.
     placed: BTreeMap<u64, usize>,
     /// Number of orders about replicas.
@@ -152,10 +154,11 @@ impl Node {
         }
         let space = *self.space.lock();
         let disks = self.classes.lock().disks.clone();
+        let available = self.classes.lock().available.clone();
         let file_system = |class: &StorageClass| control::FileSystem {
             id: rand::random(),
             capacity: space.capacity,
-            available: space.available,
+            available: available.get(class).copied().unwrap_or(space.available),
             storage_class: class.number(),
         };
         datanode_message::Kind::Heartbeat(Heartbeat {
