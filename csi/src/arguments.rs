@@ -268,8 +268,10 @@ fn mount_option(option: &str) -> Result<String> {
     if !MOUNT_OPTIONS.split(' ').any(|known| known == name) {
         return invalid(format!("mount option {}: a volume can have {MOUNT_OPTIONS}", quoted(option)));
     }
-    let is_number = value.len() <= MAX_ID && value.bytes().all(|it| it.is_ascii_digit() || it == b'.');
-    if name.ends_with('=') && (value.is_empty() || !is_number) {
+    let takes_suffix = name.ends_with("timeout=") || name == "read_ahead_kib=";
+    let number = value.trim_end_matches(|letter: char| takes_suffix && letter.is_ascii_alphabetic());
+    let is_number = value.len() <= MAX_ID && number.bytes().all(|it| it.is_ascii_digit() || it == b'.');
+    if name.ends_with('=') && (number.is_empty() || !is_number) {
         return invalid(format!("mount option {}: a number is expected", quoted(option)));
     }
     Ok(option.into())
@@ -324,10 +326,11 @@ mod tests {
 
     #[test]
     fn a_mount_option_chooses_no_directory_identity_or_file() {
-        for option in ["noatime", "uid=5", "attr_timeout=0.5"] {
+        for option in ["noatime", "uid=5", "attr_timeout=0.5", "timeout=90s", "read_ahead_kib=1M"] {
             assert_eq!(mount_option(option).unwrap(), option);
         }
-        let escapes = ["sub\\dir=/", "\"subdir\"=/", "uid=1\\", "uid=", "uid", "ro=1", "", "remount"];
+        let escapes =
+            ["sub\\dir=/", "\"subdir\"=/", "uid=1\\", "uid=", "uid=1M", "uid", "ro=1", "", "remount"];
         for option in
             ["subdir=/", "tls=/a", "config=/a", "log_file=/a", "fsname=a"].into_iter().chain(escapes)
         {

@@ -58,23 +58,22 @@ fn toml(shown: &str) -> Option<String> {
 /// error; its `Default`; and `keys()`, which describes every key.
 ///
 /// A field reads `name: type = default, "unit";`, with its meaning as documentation. `name | "earlier": ...`
-/// also accepts the name that the key had in an earlier release. Fields in a second block, after `and`, are
+/// also accepts the name that the key had in an earlier release. A key with a unit also takes a size or a time in quotes. Fields in a second block, after `and`, are
 /// not keys.
 #[macro_export]
 macro_rules! settings {
     (
         $(#[doc = $doc:expr])*
         pub struct $section:ident {
-            $($(#[doc = $about:expr])* $key:ident $(| $released:literal)?: $kind:ty = $default:expr, $unit:literal;)*
+            $($(#[doc = $about:expr])* $key:ident $(| $released:literal)?: $kind:ty = $default:expr, $unit:tt;)*
         }
         $(and { $($(#[doc = $aside_doc:expr])* $aside:ident: $aside_kind:ty = $aside_default:expr;)* })?
     ) => {
         $(#[doc = $doc])*
-        #[derive(Debug, Clone, ::serde::Deserialize)]
-        #[serde(default, deny_unknown_fields)]
+        #[derive(Debug, Clone)]
         pub struct $section {
-            $($(#[doc = $about])* $(#[serde(alias = $released)])? pub $key: $kind,)*
-            $($($(#[doc = $aside_doc])* #[serde(skip)] pub $aside: $aside_kind,)*)?
+            $($(#[doc = $about])* pub $key: $kind,)*
+            $($($(#[doc = $aside_doc])* pub $aside: $aside_kind,)*)?
         }
 
         impl Default for $section {
@@ -83,6 +82,42 @@ macro_rules! settings {
                     $($key: $default,)*
                     $($($aside: $aside_default,)*)?
                 }
+            }
+        }
+
+        // Not derived, since the derived code cannot be told the unit of a field.
+        impl<'de> ::serde::Deserialize<'de> for $section {
+            fn deserialize<D: ::serde::Deserializer<'de>>(from: D) -> ::std::result::Result<$section, D::Error> {
+                #[allow(non_camel_case_types)]
+                #[derive(Clone, Copy, PartialEq, ::serde::Deserialize)]
+                #[serde(field_identifier)]
+                enum Key {
+                    $($(#[serde(alias = $released)])? $key,)*
+                }
+
+                struct Keys;
+                impl<'de> ::serde::de::Visitor<'de> for Keys {
+                    type Value = $section;
+
+                    fn expecting(&self, out: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
+                        out.write_str("a section")
+                    }
+
+                    fn visit_map<A: ::serde::de::MapAccess<'de>>(self, mut map: A) -> ::std::result::Result<$section, A::Error> {
+                        let (mut section, mut seen) = ($section::default(), Vec::new());
+                        while let Some(key) = map.next_key::<Key>()? {
+                            match key {
+                                $(Key::$key if seen.contains(&key) => {
+                                    return Err(::serde::de::Error::duplicate_field(stringify!($key)));
+                                })*
+                                $(Key::$key => section.$key = $crate::setting_value!(map, $kind, $unit)?,)*
+                            }
+                            seen.push(key);
+                        }
+                        Ok(section)
+                    }
+                }
+                from.deserialize_map(Keys)
             }
         }
 
@@ -95,6 +130,18 @@ macro_rules! settings {
                 )),*]
             }
         }
+    };
+}
+
+/// Reads the next value of a section for [`settings`].
+#[doc(hidden)]
+#[macro_export]
+macro_rules! setting_value {
+    ($map:ident, $kind:ty, "") => {
+        $map.next_value()
+    };
+    ($map:ident, $kind:ty, $unit:literal) => {
+        $map.next_value_seed($crate::config_value::InUnit::<$kind>::named($unit))
     };
 }
 

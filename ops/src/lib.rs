@@ -10,6 +10,7 @@ pub mod backups;
 pub mod certificates;
 pub mod classes;
 pub mod config_key;
+pub mod config_value;
 pub mod disks;
 pub mod encryption;
 pub mod events;

@@ -23,6 +23,7 @@ pub mod pace;
 pub mod path;
 pub mod policy;
 pub mod protection;
+pub mod quantity;
 pub mod rate_limit;
 pub mod redundancy;
 pub mod safe_mode;

@@ -10,10 +10,11 @@ use crate::ErrorCode;
 use crate::fs::{Attr, Classes, Tiering};
 use crate::limits::MAX_REPLICATION;
 use crate::protection::Protection;
+use crate::quantity::parse_time;
 
 const DAY_S: u64 = 86_400;
-/// The units of an age with their seconds. An age is shown in the first that divides it, so never in weeks.
-const AGE_UNITS: [(char, u64); 5] = [('d', DAY_S), ('h', 3_600), ('m', 60), ('s', 1), ('w', 7 * DAY_S)];
+/// The units of an age with their seconds. An age is shown in the first that divides it.
+const AGE_UNITS: [(char, u64); 4] = [('d', DAY_S), ('h', 3_600), ('m', 60), ('s', 1)];
 const NEEDS_PROTECTION: &str =
     "a storage class or aging needs an explicit protection; use for example 3x@ssd";
 
@@ -200,13 +201,7 @@ impl Tiering {
 
 /// Parses an age such as `30d`.
 pub fn parse_age(text: &str) -> Result<Duration, String> {
-    let in_unit = |(unit, unit_s): (char, u64)| {
-        let count: u64 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(Duration::from_secs(count.saturating_mul(unit_s)))
-    };
-    let invalid =
-        || format!("invalid age {text:?}: use a whole number with the unit s, m, h, d or w, such as 30d");
-    let age = AGE_UNITS.into_iter().find_map(in_unit).ok_or_else(invalid)?;
+    let age = parse_time(text).map_err(|cause| format!("invalid age {cause}"))?;
     check_age(age)?;
     Ok(age)
 }

@@ -30,8 +30,8 @@ pub struct Head {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
     lines: u64,
     /// Number of bytes to print, instead of lines
-    #[arg(short = 'c', long, value_name = "SIZE")]
-    bytes: Option<String>,
+    #[arg(short = 'c', long, value_name = "SIZE", value_parser = output::parse_length)]
+    bytes: Option<u64>,
 }
 
 /// Prints files.
@@ -87,14 +87,13 @@ pub fn title(paths: &[ClusterPath], number: usize) -> String {
 
 /// Prints the beginnings of files.
 pub async fn run_head(client: Client, args: Head) -> Result<()> {
-    let bytes = args.bytes.as_deref().map(output::parse_length).transpose()?;
     let paths = pattern::expand(&client, args.paths, false).await;
     let mut out = tokio::io::stdout();
     for (number, path) in paths.iter().enumerate() {
         let Some(attr) = client.report.ok(client.readable(path).await) else { continue };
         out.write_all(title(&paths, number).as_bytes()).await?;
-        let pieces = client.read(path, &attr, 0..bytes.unwrap_or(WHOLE.end));
-        copy(&client, if bytes.is_some() { pieces } else { first_lines(pieces, args.lines) }, &mut out)
+        let pieces = client.read(path, &attr, 0..args.bytes.unwrap_or(WHOLE.end));
+        copy(&client, if args.bytes.is_some() { pieces } else { first_lines(pieces, args.lines) }, &mut out)
             .await?;
     }
     Ok(out.flush().await?)

@@ -6,6 +6,7 @@ use cairn_cli::connection::WithConnection;
 use cairn_cli::exit::Usage;
 use cairn_cli::output::{self, Table};
 use cairn_engine::fs::SettingInfo;
+use cairn_proto::quantity::Unit;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -105,14 +106,11 @@ fn parse(unit: &str, text: &str) -> Result<u64, String> {
             _ => Err(format!("{text}: neither on nor off")),
         },
         "bytes/s" => output::parse_size(text).map_err(|error| error.to_string()),
-        "ms" => match text.parse() {
-            Ok(ms) => Ok(ms),
-            Err(_) if text == "off" => Ok(0),
-            Err(_) => {
-                output::parse_span(text).map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
-            }
+        "ms" if text == "off" => Ok(0),
+        _ => match Unit::named(unit) {
+            Some(unit) => unit.parse(text),
+            None => text.parse().map_err(|_| format!("{text}: not a number")),
         },
-        _ => text.parse().map_err(|_| format!("{text}: not a number")),
     }
 }
 
@@ -138,6 +136,7 @@ mod tests {
             [Ok(30_000), Ok(1500), Ok(0)]
         );
         assert_eq!([parse("switch", "on"), parse("switch", "off"), parse("", "3")], [Ok(1), Ok(0), Ok(3)]);
+        assert_eq!([parse("ms", "1w"), parse("ms", "250ms")], [Ok(604_800_000), Ok(250)]);
         assert!(parse("switch", "maybe").is_err() && parse("", "3 replicas").is_err());
     }
 }

@@ -5,6 +5,8 @@
 mod limits;
 mod pages;
 pub mod reference;
+#[cfg(test)]
+mod spelling;
 
 use std::path::PathBuf;
 

@@ -7,7 +7,9 @@ use cairn_ops::config_key::ConfigKey;
 pub const ABOUT: &str = "One file in TOML serves all roles; each reads its own section, and flags override it. Every \
                          section and every key may be left out, but `dir` of a namenode and `dirs` of a datanode where \
                          no flag gives them. A key that is not known is an error. A section that is not known, such as \
-                         that of a role of a later version, is ignored with a warning.";
+                         that of a role of a later version, is ignored with a warning. A key with a unit takes a number \
+                         in that unit, or a size or a time in quotes, such as `\"10G\"`, `\"90s\"` or `\"1w\"`. A fraction \
+                         of the unit is an error. Versions up to 0.5.0 accept only numbers.";
 
 /// A section of the file.
 pub struct Section {

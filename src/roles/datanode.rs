@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use cairn_cli::addresses::{add_known, check_address, tls_dir};
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
-use cairn_cli::output::parse_optional_size;
+use cairn_cli::output::parse_size;
 use cairn_cli::role::{set, set_list, shutdown, start_tracing};
 use cairn_datanode::ClassLabel;
 use cairn_setup::ServerFile;
@@ -44,11 +44,11 @@ pub struct Datanode {
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
     /// Reserved free space on each disk
-    #[arg(long, value_name = "SIZE")]
-    reserve: Option<String>,
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    reserve: Option<u64>,
     /// Capacity limit of the chunks
-    #[arg(long, value_name = "SIZE")]
-    capacity: Option<String>,
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    capacity: Option<u64>,
     /// Disable short-circuit reads of clients on this machine
     #[arg(long)]
     no_short_circuit: bool,
@@ -86,8 +86,8 @@ fn apply(config: &mut cairn_datanode::Config, args: Datanode) -> Result<()> {
     set(&mut config.advertise, args.advertise);
     set(&mut config.rack, args.rack);
     set(&mut config.host, args.host);
-    set(&mut config.reserve_bytes, parse_optional_size(&args.reserve)?);
-    config.capacity_limit_bytes = parse_optional_size(&args.capacity)?.or(config.capacity_limit_bytes);
+    set(&mut config.reserve_bytes, args.reserve);
+    config.capacity_limit_bytes = args.capacity.or(config.capacity_limit_bytes);
     config.http = args.http.or(config.http);
     config.insecure |= args.insecure;
     config.short_circuit &= !args.no_short_circuit;

@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use cairn_cli::addresses::{add_known, tls_dir};
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
-use cairn_cli::output::parse_optional_size;
+use cairn_cli::output::parse_size;
 use cairn_cli::role::{set, set_list, shutdown, start_tracing};
 use cairn_proto::protection::Protection;
 use cairn_setup::ServerFile;
@@ -45,11 +45,11 @@ pub struct Namenode {
     #[arg(long)]
     policy: Option<Protection>,
     /// Size of a chunk, when the cluster is formed
-    #[arg(long, value_name = "SIZE")]
-    chunk_size: Option<String>,
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    chunk_size: Option<u64>,
     /// Memory for the store's cache
-    #[arg(long, value_name = "SIZE")]
-    cache: Option<String>,
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    cache: Option<u64>,
     #[command(flatten)]
     timing: TimeoutArgs,
 }
@@ -96,8 +96,8 @@ fn apply(config: &mut cairn_namenode::Config, args: Namenode) -> Result<()> {
     set_list(&mut config.peers, args.peers);
     set(&mut config.default_replication, args.replication);
     set(&mut config.default_policy, args.policy.map(|policy| policy.to_string()));
-    set(&mut config.chunk_size, parse_optional_size(&args.chunk_size)?);
-    set(&mut config.cache_bytes, parse_optional_size(&args.cache)?.map(|bytes| bytes as usize));
+    set(&mut config.chunk_size, args.chunk_size);
+    set(&mut config.cache_bytes, args.cache.map(|bytes| bytes as usize));
     config.http = args.http.or(config.http);
     config.insecure |= args.insecure;
     args.timing.apply(config);

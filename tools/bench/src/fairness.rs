@@ -12,6 +12,7 @@ use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
 use cairn_engine::for_user;
 use cairn_proto::limits::MAX_LIST_PAGE;
+use cairn_proto::quantity::Unit;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 
@@ -35,7 +36,7 @@ pub struct Fairness {
     #[arg(long, value_name = "SECONDS", default_value = "3", value_parser = cairn_cli::timeouts::seconds)]
     time: Duration,
     /// Pause of the other user after each request, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 2)]
+    #[arg(long, value_name = "MS", default_value_t = 2, value_parser = |text: &str| Unit::Milliseconds.parse::<u16>(text))]
     pause: u16,
     /// Entries of the directory that the flood lists
     #[arg(long, value_name = "N", default_value_t = MAX_LIST_PAGE)]

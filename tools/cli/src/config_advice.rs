@@ -1,7 +1,5 @@
 //! Advice for values of the configuration file that the parser rejects in its own words.
 
-use crate::output::parse_size;
-
 /// Returns what is expected instead, given the parser's message.
 pub fn advice(message: &str) -> Option<String> {
     let given = quoted(message);
@@ -11,10 +9,9 @@ pub fn advice(message: &str) -> Option<String> {
     }
     if message.contains("invalid type: string") && expects_number(message) {
         let given = given?;
-        return Some(match (given.trim().parse::<u64>(), parse_size(given)) {
-            (Ok(number), _) => format!("a number is written without quotes: {number}"),
-            (_, Ok(bytes)) => format!("a number of bytes is expected, without quotes: {bytes}"),
-            _ => "a number is expected".into(),
+        return Some(match given.trim().parse::<u64>() {
+            Ok(number) => format!("a number is written without quotes: {number}"),
+            Err(_) => "a number is expected".into(),
         });
     }
     if message.contains("socket address") {
@@ -32,7 +29,7 @@ pub fn advice(message: &str) -> Option<String> {
     is_unquoted
         .iter()
         .any(|text| message.contains(text))
-        .then(|| "text is written in quotes, as \"nn1:7400\"".into())
+        .then(|| "text, sizes and times are written in quotes, as \"nn1:7400\" or \"10G\"".into())
 }
 
 /// Returns the known name that `name` looks like a typo of.
@@ -50,7 +47,9 @@ fn quoted(message: &str) -> Option<&str> {
 }
 
 fn expects_number(message: &str) -> bool {
-    ["expected u", "expected i", "expected f", "expected usize"].iter().any(|kind| message.contains(kind))
+    ["expected u", "expected i", "expected f", "expected a whole number"]
+        .iter()
+        .any(|kind| message.contains(kind))
 }
 
 #[cfg(test)]

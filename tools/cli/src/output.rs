@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use cairn_proto::quantity::{self, parse_time};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::exit::Usage;
@@ -94,25 +95,7 @@ pub fn bytes(count: u64, human: bool) -> String {
 
 /// Parses `4096`, `64K`, `1.5GiB`, `10MB`; units are powers of 1024.
 pub fn parse_size(text: &str) -> Result<u64, Usage> {
-    let expected = || Usage(format!("{text}: not a size (as in 4096, 64M or 1.5GiB)"));
-    let trimmed = text.trim();
-    let digits = trimmed.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(trimmed.len());
-    let (number, unit) = trimmed.split_at(digits);
-    let unit = unit.trim().to_ascii_lowercase();
-    let unit = unit.trim_end_matches('b').trim_end_matches('i');
-    let power = ["", "k", "m", "g", "t", "p"].iter().position(|known| *known == unit).ok_or_else(expected)?;
-    let factor = 1u64 << (10 * power);
-    let value = match (number.parse::<u64>(), number.parse::<f64>()) {
-        (Ok(whole), _) => whole.checked_mul(factor),
-        (_, Ok(value)) if value * (factor as f64) < u64::MAX as f64 => Some((value * factor as f64) as u64),
-        _ => None,
-    };
-    value.ok_or_else(expected)
-}
-
-/// Parses a size, if one was given.
-pub fn parse_optional_size(text: &Option<String>) -> Result<Option<u64>, Usage> {
-    text.as_deref().map(parse_size).transpose()
+    quantity::parse_size(text).map_err(Usage)
 }
 
 /// Parses the length of a part of a file as coreutils do: `10M` is 10 MiB, and `10MB` 10 million bytes.
@@ -130,20 +113,13 @@ pub fn parse_length(text: &str) -> Result<u64, Usage> {
     number.checked_mul(factor).ok_or_else(|| Usage(format!("{text}: too large")))
 }
 
-/// Parses `30s`, `90m`, `2h`, `1d`.
+/// Parses a time of one or more whole seconds, such as `90s`, `1.5h` or `1w`.
 pub fn parse_span(text: &str) -> std::result::Result<Duration, String> {
-    let expected = || format!("{text}: not a time (as in 30s, 90m, 2h or 1d)");
-    let split = text.len().saturating_sub(1);
-    let (number, unit) = text.split_at_checked(split).ok_or_else(expected)?;
-    let seconds: u64 = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 86_400,
-        _ => return Err(expected()),
-    };
-    let number: u64 = number.parse().map_err(|_| expected())?;
-    number.checked_mul(seconds).filter(|seconds| *seconds > 0).map(Duration::from_secs).ok_or_else(expected)
+    match parse_time(text)? {
+        Duration::ZERO => Err(format!("{text}: too short; the least is 1s")),
+        span if span.subsec_nanos() != 0 => Err(format!("{text}: not a whole number of seconds")),
+        span => Ok(span),
+    }
 }
 
 /// Formats a duration like [`span`].

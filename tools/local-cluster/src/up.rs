@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use cairn_cli::exit::Usage;
-use cairn_cli::output::{self, parse_optional_size};
+use cairn_cli::output::{self, parse_size};
 use cairn_cli::quoting::shell_word;
 use cairn_cli::selection::has_cluster;
 use cairn_cli::timeouts::{millis, retention_ns};
@@ -51,11 +51,11 @@ pub struct Up {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     classes: Vec<StorageClass>,
     /// Capacity limit of each datanode
-    #[arg(long, value_name = "SIZE")]
-    capacity: Option<String>,
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    capacity: Option<u64>,
     /// Size of a chunk
-    #[arg(long, value_name = "SIZE")]
-    chunk_size: Option<String>,
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    chunk_size: Option<u64>,
     #[command(flatten)]
     timing: TimeoutArgs,
     /// Disable short-circuit reads
@@ -232,8 +232,8 @@ fn shape(args: &Up) -> Result<ClusterSize> {
         replication: args.replication.unwrap_or(u32::from(datanodes).clamp(1, 3)),
         policy: args.policy.map(|policy| policy.to_string()),
         classes: class_names(args),
-        capacity: parse_optional_size(&args.capacity)?,
-        chunk_size: parse_optional_size(&args.chunk_size)?,
+        capacity: args.capacity,
+        chunk_size: args.chunk_size,
         dead_after_ms: args.timing.dead_after.map(millis),
         session_lease_ms: args.timing.session_lease.map(millis),
         garbage_grace_ms: args.timing.garbage_grace.map(millis),
@@ -275,8 +275,8 @@ fn same_shape(args: &Up, shape: &ClusterSize) -> Result<()> {
         ("--replication", args.replication.is_some_and(|given| given != shape.replication)),
         ("--policy", args.policy.is_some_and(|given| Some(given.to_string()) != shape.policy)),
         ("--classes", !args.classes.is_empty() && class_names(args) != shape.classes),
-        ("--capacity", another(parse_optional_size(&args.capacity)?, shape.capacity)),
-        ("--chunk-size", another(parse_optional_size(&args.chunk_size)?, shape.chunk_size)),
+        ("--capacity", another(args.capacity, shape.capacity)),
+        ("--chunk-size", another(args.chunk_size, shape.chunk_size)),
         ("--dead-after", time(args.timing.dead_after, shape.dead_after_ms)),
         ("--session-lease", time(args.timing.session_lease, shape.session_lease_ms)),
         ("--garbage-grace", time(args.timing.garbage_grace, shape.garbage_grace_ms)),

@@ -35,6 +35,7 @@ use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
 use cairn_cli::role::set;
 use cairn_fuse::MountOptions;
+use cairn_proto::quantity::Unit;
 use clap::Args;
 use futures::future::BoxFuture;
 
@@ -76,7 +77,7 @@ pub struct Mount {
     #[arg(long)]
     allow_other: bool,
     /// Longest time for which the kernel caches attributes and names, in milliseconds; above 1000, they can be old
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = |text: &str| Unit::Milliseconds.parse::<u64>(text))]
     ttl_ms: Option<u64>,
     /// Address of the HTTP server with metrics [default: off]
     #[arg(long, value_name = "IP:PORT")]

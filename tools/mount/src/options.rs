@@ -2,15 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Result, bail};
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
+use cairn_cli::timeouts::{seconds, seconds_or_zero};
 use cairn_fuse::{Atime, MountOptions};
-
-/// Maximum time for which the kernel may cache names and attributes, in seconds: a day.
-const MAX_TTL_SECONDS: f64 = 86_400.0;
+use cairn_proto::quantity::Unit;
 
 /// Options that are meant for other programs or people, or that always apply.
 const IGNORED: &[&str] = &[
@@ -176,6 +174,7 @@ fn flag(option: &str, options: &mut MountOptions) -> bool {
 
 fn valued(option: &str, options: &mut MountOptions, connection: &mut Connection) -> Result<bool> {
     let Some((name, value)) = option.split_once('=') else { return Ok(false) };
+    let invalid = |why: String| Usage(format!("mount option {name}={value}: {why}"));
     match name {
         "uid" => options.attr_override.uid = Some(number(name, value)?),
         "gid" => options.attr_override.gid = Some(number(name, value)?),
@@ -183,22 +182,19 @@ fn valued(option: &str, options: &mut MountOptions, connection: &mut Connection)
             Ok(umask) if umask <= 0o777 => options.attr_override.umask = Some(umask),
             _ => bail!(Usage(format!("mount option umask={value}: an octal number up to 777 is expected"))),
         },
-        "attr_timeout" => options.attr_ttl = timeout(name, value)?,
-        "entry_timeout" => options.entry_ttl = timeout(name, value)?,
+        "attr_timeout" => options.attr_ttl = seconds_or_zero(value).map_err(invalid)?,
+        "entry_timeout" => options.entry_ttl = seconds_or_zero(value).map_err(invalid)?,
         "subdir" if value.starts_with('/') => options.subdir = value.into(),
         "subdir" => {
             bail!(Usage(format!("mount option subdir={value}: a path that begins with / is expected")))
         }
         "fsname" => options.fs_name = value.into(),
         "threads" => options.threads = (number(name, value)? as usize).clamp(1, 64),
-        "read_ahead_kib" => options.read_ahead_kib = number(name, value)? as usize,
+        "read_ahead_kib" => options.read_ahead_kib = Unit::KiB.parse::<u32>(value).map_err(invalid)? as usize,
         "tls" => connection.tls = Some(value.into()),
         "config" => connection.config = Some(value.into()),
         "log" => connection.log = Some(value.into()),
-        "timeout" => match cairn_cli::timeouts::seconds(value) {
-            Ok(span) => connection.timeout = Some(span),
-            Err(why) => bail!(Usage(format!("mount option timeout={value}: {why}"))),
-        },
+        "timeout" => connection.timeout = Some(seconds(value).map_err(invalid)?),
         _ => return Ok(false),
     }
     Ok(true)
@@ -221,15 +217,10 @@ fn number(name: &str, value: &str) -> Result<u32, Usage> {
     value.parse().map_err(|_| Usage(format!("mount option {name}={value}: a number is expected")))
 }
 
-fn timeout(name: &str, value: &str) -> Result<Duration> {
-    match value.parse::<f64>() {
-        Ok(seconds) if (0.0..=MAX_TTL_SECONDS).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
-        _ => bail!(Usage(format!("mount option {name}={value}: seconds are expected, as 0 or 0.5"))),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn applied(list: &str) -> Result<(MountOptions, Connection, OtherOptions)> {
@@ -257,6 +248,17 @@ mod tests {
             other_options,
             OtherOptions { mkdir: false, remount: true, log_file: Some("/l".into()), http: None }
         );
+    }
+
+    #[test]
+    fn sizes_and_times_take_a_suffix_and_are_passed_on_as_plain_numbers() {
+        let (options, connection, _) =
+            applied("attr_timeout=500ms,entry_timeout=2m,read_ahead_kib=1M,timeout=90s").unwrap();
+        assert_eq!(connection.timeout, Some(Duration::from_secs(90)));
+        for plain in ["attr_timeout=0.5", "entry_timeout=120", "read_ahead_kib=1024"] {
+            assert!(split(&served(&options)).contains(&plain.to_owned()), "{plain}");
+        }
+        assert!(applied("read_ahead_kib=100B").is_err() && applied("timeout=1M").is_err());
     }
 
     #[test]

@@ -128,8 +128,11 @@ mod tests {
     #[test]
     fn rejected_values_come_with_the_expected_form() {
         for (text, wanted) in [
-            ("[namenode]\ndir = \"/n\"\nchunk_size = \"64MB\"", "without quotes: 67108864"),
-            ("[client]\noperation_timeout_seconds = \"8\"", "without quotes: 8"),
+            ("[namenode]\ndir = \"/n\"\nchunk_size = 64MB", "in quotes, as \"nn1:7400\" or \"10G\""),
+            ("[datanode]\nscrub_period_hours = 1.5", "a whole number of hours, or a time"),
+            ("[datanode]\nreserve_bytes = -1", "a whole number of bytes, or a size"),
+            ("[datanode]\ncapacity_limit = 1\ncapacity_limit_bytes = 2", "duplicate field"),
+            ("[client]\nlanes = \"8\"", "without quotes: 8"),
             ("[client]\nnamenodes = \"a:1, b:1\"", "[\"a:1\", \"b:1\"]"),
             ("[client]\nnamenodes = [127.0.0.1:29993]", "in quotes"),
             ("[namenode]\ndir = \"/n\"\nlisten = \"localhost:7414\"", "IP:PORT"),

@@ -18,6 +18,7 @@ use cairn_gateway::user_table;
 use cairn_host::tls::files::CA;
 use cairn_host::tls::peer::{CertificateIdentity, Kind, Roles, User, is_name};
 use cairn_host::tls::right::Right;
+use cairn_proto::quantity::Unit;
 use clap::{Args, Subcommand, ValueEnum};
 
 pub use authority::{Authority, CertificateRequest, days};
@@ -72,11 +73,17 @@ struct CertificateArgs {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Validity
-    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = parse_days)]
     days: u32,
     /// Replace the existing one
     #[arg(long)]
     force: bool,
+}
+
+fn parse_days(text: &str) -> Result<u32, String> {
+    Some(Unit::Days.parse(text)?)
+        .filter(|days| (1..=36_500).contains(days))
+        .ok_or_else(|| "1 to 36500 days are expected".into())
 }
 
 /// A new authority.
@@ -89,7 +96,7 @@ pub struct Init {
     #[arg(long, value_name = "NAME", default_value = "CairnFS")]
     name: String,
     /// Validity
-    #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = parse_days)]
     days: u32,
     /// Replace the existing authority; all certificates that it issued become invalid
     #[arg(long)]
