@@ -22,6 +22,7 @@ mod metrics;
 pub mod propose;
 mod raft;
 mod raft_thread;
+mod read_ahead;
 mod repeated_log;
 mod replication;
 mod run;

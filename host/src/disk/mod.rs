@@ -78,6 +78,17 @@ pub struct Space {
     pub device: u64,
 }
 
+/// Result of [`DiskFile::read_cached_at`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CachedRead {
+    /// The buffer is filled.
+    Hit,
+    /// Only an ordinary read can fill the buffer, or tell why that is impossible.
+    Miss,
+    /// The kernel or the file system does not tell what it has cached.
+    Unsupported,
+}
+
 /// Holds a lock until it is dropped.
 pub trait DiskLock: Debug + Send + Sync {}
 
@@ -151,6 +162,11 @@ pub trait Disk: Debug + Send + Sync {
 pub trait DiskFile: Debug + Send + Sync {
     /// Reads some bytes at `offset`; returns 0 at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+
+    /// Fills `buffer` from `offset` on, if that needs no wait for the disk.
+    fn read_cached_at(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<CachedRead> {
+        Ok(CachedRead::Unsupported)
+    }
 
     /// Writes all of `bytes` at `offset`. After an error some of them may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use rustix::fs::{Advice, FallocateFlags, StatVfs, fadvise, fallocate, fstatfs, statvfs};
 use rustix::io::{Errno, retry_on_intr};
 
-use super::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space, direct};
+use super::{Access, CachedRead, Disk, DiskFile, DiskLock, FileType, Handle, Space, direct};
 
 /// Length of one advice to read ahead. Linux ignores what exceeds both `max_sectors_kb` and `read_ahead_kb` of the device.
 const ADVICE_BYTES: u64 = 512 << 10;
@@ -143,6 +143,22 @@ impl DiskFile for File {
         FileExt::read_at(self, buffer, offset)
     }
 
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<CachedRead> {
+        let part = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
+        // Through the C library, as the ordinary read, so that a preloaded library sees both.
+        // SAFETY: the descriptor is open, and the part is the buffer.
+        let read = unsafe { libc::preadv2(self.as_raw_fd(), &part, 1, offset as i64, libc::RWF_NOWAIT) };
+        if let Ok(read) = usize::try_from(read) {
+            return Ok(if read == buffer.len() { CachedRead::Hit } else { CachedRead::Miss });
+        }
+
+        Ok(match io::Error::last_os_error().raw_os_error() {
+            // A filter of system calls answers with `EPERM`.
+            Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL | libc::EPERM) => CachedRead::Unsupported,
+            _ => CachedRead::Miss,
+        })
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(bytes, offset)
     }
@@ -221,6 +237,16 @@ mod tests {
             assert!(std::time::Instant::now() < deadline, "{error}");
             std::thread::sleep(std::time::Duration::from_millis(5));
         }
+    }
+
+    #[test]
+    fn a_cached_read_fills_the_whole_buffer_or_is_no_hit() {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(b"cached", 0).unwrap();
+        let mut buffer = [0; 4];
+        let read = file.read_cached_at(&mut buffer, 2).unwrap();
+        assert!(read == CachedRead::Unsupported || (read, &buffer) == (CachedRead::Hit, b"ched"), "{read:?}");
+        assert_ne!(file.read_cached_at(&mut buffer, 3).unwrap(), CachedRead::Hit);
     }
 
     #[test]

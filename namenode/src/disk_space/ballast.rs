@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_host::disk::{Access, Disk, DiskFile, DiskLock, FileType, Handle, SharedDisk, Space};
+use cairn_host::disk::{Access, CachedRead, Disk, DiskFile, DiskLock, FileType, Handle, SharedDisk, Space};
 use parking_lot::Mutex;
 
 use crate::membership::member::LOG;
@@ -189,6 +189,10 @@ impl DiskFile for DrawingFile {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buffer, offset)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<CachedRead> {
+        self.file.read_cached_at(buffer, offset)
     }
 
     fn start_writeback(&self, offset: u64, length: u64) {

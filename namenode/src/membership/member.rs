@@ -44,6 +44,7 @@ use crate::metrics::Metrics;
 use crate::propose::{Proposer, own};
 use crate::raft::{self, GroupSettings, RaftHandle};
 use crate::raft_thread;
+use crate::read_ahead::ReadAhead;
 use crate::replication::ReplicationManager;
 use crate::store::RedbStore;
 
@@ -100,6 +101,7 @@ pub struct Member {
     /// Whether this namenode leads and has set up everything that a leader needs.
     ready: Arc<AtomicBool>,
     tasks: Vec<AbortHandle>,
+    _read_ahead: ReadAhead,
 }
 
 impl Drop for Member {
@@ -143,6 +145,8 @@ impl Member {
             incarnation: identity.incarnation,
             observer: config.observer.clone(),
         };
+        // Raft applies the log again while it starts.
+        let _read_ahead = ReadAhead::start(&store, &log);
         let cluster_id = identity.cluster_id.clone();
         let starting =
             RaftHandle::start(identity.id, cluster_id, log.clone(), store.clone(), settings, alarm.clone());
@@ -258,6 +262,7 @@ impl Member {
             disk,
             ready,
             tasks,
+            _read_ahead,
         }))
     }
 

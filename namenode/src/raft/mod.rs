@@ -60,6 +60,7 @@ pub use network::MESSAGE_LIMIT;
 pub use service::RaftService;
 pub use snapshot::highest_id;
 pub use snapshot_send::send_parts;
+pub use types::batch_of;
 
 use crate::disk_space::DiskSpace;
 use crate::disk_watchdog;

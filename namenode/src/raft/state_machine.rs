@@ -131,6 +131,7 @@ pub(super) fn apply(
         let mut outcomes = Vec::with_capacity(entries.len());
         store.write(Durability::Applied, &mut |txn| {
             for entry in entries {
+                store.demand().reach(entry.log_id.index());
                 outcomes.push(apply_entry(txn, entry, leases, required_level)?);
                 if let Some(Observer(observe)) = observer {
                     observe(entry.log_id.index(), txn);
@@ -211,7 +212,9 @@ impl RaftStateMachine<Types> for StateMachine {
         while !ended {
             let mut group = Vec::new();
             let mut responders = Vec::new();
-            while group.len() < GROUP_ENTRIES && !ended {
+            // A long transaction would change more pages than the cache holds, and hide its entries from read-ahead.
+            let most = if self.store.demand().is_cold() { 1 } else { GROUP_ENTRIES };
+            while group.len() < most && !ended {
                 match entries.next().await.transpose()? {
                     Some((entry, responder)) => {
                         group.push(entry);

@@ -138,6 +138,11 @@ pub fn to_record(entry: &Entry) -> Record {
     Record { at: position(&entry.log_id), payload }
 }
 
+/// Returns the encoded `CommandBatch` of a record, if it has one.
+pub fn batch_of(record: &Record) -> Option<Bytes> {
+    (record.payload.first() == Some(&BATCH)).then(|| record.payload.slice(1..))
+}
+
 /// Decodes the entry of a record.
 pub fn to_entry(record: &Record) -> io::Result<Entry> {
     let unknown = || {

@@ -54,6 +54,8 @@ impl View for BufferedView {
 pub struct BufferedTxn<'t> {
     before: BufferedView,
     changes: WriteBuffer,
+    /// Number of records beyond which the buffer is flushed.
+    max_records: usize,
     /// The caller's place for the engine's transaction, which the open tables borrow.
     slot: Option<&'t mut Option<WriteTransaction>>,
     flushed: Option<Box<WriteTxn<'t>>>,
@@ -61,8 +63,12 @@ pub struct BufferedTxn<'t> {
 
 impl<'t> BufferedTxn<'t> {
     /// Begins a transaction. If it flushes the buffer, `slot` gets the engine's transaction, for the caller to commit.
-    pub fn begin(before: BufferedView, slot: &'t mut Option<WriteTransaction>) -> BufferedTxn<'t> {
-        BufferedTxn { before, changes: WriteBuffer::default(), slot: Some(slot), flushed: None }
+    pub fn begin(
+        before: BufferedView,
+        max_records: usize,
+        slot: &'t mut Option<WriteTransaction>,
+    ) -> BufferedTxn<'t> {
+        BufferedTxn { before, changes: WriteBuffer::default(), max_records, slot: Some(slot), flushed: None }
     }
 
     /// Moves the write buffer and the changes so far into a transaction of the engine. Waits for a running checkpoint.
@@ -90,7 +96,7 @@ impl<'t> BufferedTxn<'t> {
 
     fn buffer(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
         self.changes.set(table, key, value);
-        if self.before.buffer.has_room_for(&self.changes) { Ok(()) } else { self.flush() }
+        if self.before.buffer.has_room_for(&self.changes, self.max_records) { Ok(()) } else { self.flush() }
     }
 }
 
@@ -208,7 +214,7 @@ mod tests {
             [(MAX_RECORDS, 1, false), (MAX_RECORDS + 1, 1, true), (2, MAX_BYTES / 2, true)]
         {
             let mut slot = None;
-            let mut txn = BufferedTxn::begin(view.clone(), &mut slot);
+            let mut txn = BufferedTxn::begin(view.clone(), MAX_RECORDS, &mut slot);
             (0..records).for_each(|key| txn.put(Table::Inode, &key.to_be_bytes(), &vec![0; bytes]).unwrap());
             txn.finish();
             assert_eq!(slot.is_some(), flushes, "{records} records of {bytes} bytes");

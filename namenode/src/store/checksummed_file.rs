@@ -20,8 +20,9 @@ use cairn_proto::checksum::crc32c;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use redb::StorageBackend;
 
-use super::blocking::off_worker;
+use super::misses;
 use super::page_zero::PageZero;
+use super::store_file::StoreFile;
 use crate::raft_thread;
 
 /// Size of a page in bytes.
@@ -57,14 +58,22 @@ struct PageCache {
     head: PageZero,
 }
 
+impl PageCache {
+    /// Returns the place for a group of the file whose checksums are not read yet.
+    fn lacks(&self, number: u64) -> Option<&OnceLock<ChecksumGroup>> {
+        self.groups.get(number as usize).filter(|cell| cell.get().is_none())
+    }
+}
+
 /// A file of pages with checksums.
 #[derive(Debug)]
 pub(super) struct ChecksummedFile {
-    file: Handle,
+    file: StoreFile,
     path: PathBuf,
     /// Number of the slot of page 0 with which the file was opened.
     opened_slot: u64,
-    /// Held by every read or write of pages, so that a page and its checksum always match.
+    /// Not held while a read waits for the disk: each write would wait for it, and all further reads for the write.
+    /// The engine never writes a page that is being read.
     kept: RwLock<PageCache>,
 }
 
@@ -72,6 +81,7 @@ impl ChecksummedFile {
     /// Wraps an empty file that will hold pages.
     pub fn fresh(file: Handle, path: &Path) -> ChecksummedFile {
         let kept = PageCache { groups: Vec::new(), head: PageZero::new() };
+        let file = StoreFile::new(file);
         ChecksummedFile { file, path: path.to_owned(), opened_slot: 0, kept: RwLock::new(kept) }
     }
 
@@ -87,10 +97,10 @@ impl ChecksummedFile {
         let (opened_slot, count) = (head.number(), pages.div_ceil(GROUP + 1));
         let groups = (0..count).map(|_| OnceLock::new()).collect();
         let kept = RwLock::new(PageCache { groups, head });
-        let opened = ChecksummedFile { file, path: path.to_owned(), opened_slot, kept };
+        let opened = ChecksummedFile { file: StoreFile::new(file), path: path.to_owned(), opened_slot, kept };
         // If a slot is broken, any group may hold the proof that it was the one that counts.
         for number in 0..if PageZero::has_both_slots(&page) { 1 } else { count } {
-            opened.group(&opened.shared().groups, number)?;
+            opened.load_group(number)?;
         }
         Ok(opened)
     }
@@ -128,41 +138,50 @@ impl ChecksummedFile {
     }
 
     fn shared(&self) -> RwLockReadGuard<'_, PageCache> {
-        self.kept.read()
+        self.kept.try_read().unwrap_or_else(|| {
+            // The writer may be waiting for the disk.
+            raft_thread::leave();
+            self.kept.read()
+        })
     }
 
     fn exclusive(&self) -> RwLockWriteGuard<'_, PageCache> {
         self.kept.write()
     }
 
-    /// Returns the checksums of a group, or `None` past the end of the file.
-    fn group<'g>(
-        &self,
-        groups: &'g [OnceLock<ChecksumGroup>],
-        number: u64,
-    ) -> io::Result<Option<&'g ChecksumGroup>> {
-        let Some(cell) = groups.get(number as usize) else { return Ok(None) };
-        if let Some(group) = cell.get() {
-            return Ok(Some(group));
+    /// Reads the checksums of a group, unless they are known or the file ends before it.
+    fn load_group(&self, number: u64) -> io::Result<()> {
+        if self.shared().lacks(number).is_none() {
+            return Ok(());
         }
-        drop_cached(&self.file, number)?;
+
+        if self.file.handle().as_file().is_some() {
+            self.file.miss(|file| drop_cached(file, number))?;
+        }
         let mut page = vec![0; PAGE as usize];
         self.file.read_exact_at(&mut page, number * (GROUP + 1) * PAGE)?;
+
+        // If another thread was faster, the page may have been written since.
+        let kept = self.shared();
+        let Some(cell) = kept.lacks(number) else { return Ok(()) };
         let (group, durable) = decode(&page, number, &self.path)?;
         if u64::from(durable) > self.opened_slot {
             return Err(damaged(&self.path, "is damaged in page 0"));
         }
-        Ok(Some(cell.get_or_init(|| group)))
+        cell.get_or_init(|| group);
+        Ok(())
     }
 
     /// Reads the checksums of the groups with these bytes, before the bytes are read or written.
-    fn load(&self, groups: &[OnceLock<ChecksumGroup>], offset: u64, length: usize) -> io::Result<()> {
+    fn load(&self, offset: u64, length: usize) -> io::Result<()> {
         let mut numbers = offset / (GROUP * PAGE)..(offset + length as u64).div_ceil(GROUP * PAGE);
-        numbers.try_for_each(|number| self.group(groups, number).map(drop))
+        numbers.try_for_each(|number| self.load_group(number))
     }
 
-    fn check(&self, groups: &[OnceLock<ChecksumGroup>], number: u64, page: &[u8]) -> io::Result<()> {
-        let group = self.group(groups, number / GROUP)?;
+    /// Verifies a page of a group that is loaded.
+    fn check(&self, number: u64, page: &[u8]) -> io::Result<()> {
+        let kept = self.shared();
+        let group = kept.groups.get((number / GROUP) as usize).and_then(OnceLock::get);
         let sum = group.map_or(0, |group| group.sums[(number % GROUP) as usize]);
         if sum != 0 && sum != sum_of(page, number) {
             return Err(damaged(&self.path, &format!("is damaged in page {number}")));
@@ -250,16 +269,13 @@ fn runs(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize)> {
 
 impl StorageBackend for ChecksummedFile {
     fn len(&self) -> io::Result<u64> {
-        let pages = self.file.length()? / PAGE;
+        let pages = self.file.handle().length()? / PAGE;
         let rest = (pages % (GROUP + 1)).saturating_sub(1);
         Ok((pages / (GROUP + 1) * GROUP + rest) * PAGE)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // The engine's cache lacks the page, so this may wait for the disk.
-        raft_thread::leave();
-        let kept = self.shared();
-        self.load(&kept.groups, offset, out.len())?;
+        self.load(offset, out.len())?;
         let mut done = 0;
         for (place, bytes) in runs(offset, out.len()) {
             self.file.read_exact_at(&mut out[done..done + bytes], place)?;
@@ -268,17 +284,18 @@ impl StorageBackend for ChecksummedFile {
         let mut done = 0;
         for (number, start, bytes) in parts(offset, out.len()) {
             if number == 0 {
-                kept.head.read(start, &mut out[done..done + bytes]);
+                self.shared().head.read(start, &mut out[done..done + bytes]);
             } else if bytes as u64 == PAGE {
-                self.check(&kept.groups, number, &out[done..done + bytes])?;
+                self.check(number, &out[done..done + bytes])?;
             } else {
                 let mut page = vec![0; PAGE as usize];
                 self.file.read_exact_at(&mut page, place(number))?;
-                self.check(&kept.groups, number, &page)?;
+                self.check(number, &page)?;
                 out[done..done + bytes].copy_from_slice(&page[start..start + bytes]);
             }
             done += bytes;
         }
+        misses::record_loaded(out.len());
         Ok(())
     }
 
@@ -289,9 +306,9 @@ impl StorageBackend for ChecksummedFile {
                 format!("{length} bytes are not whole pages"),
             ));
         }
-        let groups = &mut self.exclusive().groups;
         let pages = length / PAGE;
-        self.group(groups, pages / GROUP)?;
+        self.load_group(pages / GROUP)?;
+        let groups = &mut self.exclusive().groups;
         self.file.set_length(if pages == 0 { 0 } else { place(pages - 1) + PAGE })?;
         groups.resize_with(pages.div_ceil(GROUP) as usize, || ChecksumGroup::new().into());
         let inside = pages % GROUP;
@@ -319,14 +336,16 @@ impl StorageBackend for ChecksummedFile {
             head.number()
         };
         // redb also syncs in the middle of a transaction, when its file grows.
-        off_worker(|| self.file.sync_data())?;
+        self.file.sync_data()?;
         self.exclusive().head.synced(of_head);
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        // The engine also writes during a read, to make room in its cache.
+        raft_thread::leave();
+        self.load(offset, data.len())?;
         let mut kept = self.exclusive();
-        self.load(&kept.groups, offset, data.len())?;
         let mut data = data;
         let mut offset = offset;
         if offset < PAGE {

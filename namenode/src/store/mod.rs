@@ -9,12 +9,17 @@ mod buffered;
 mod checksummed_file;
 #[cfg(test)]
 mod crash_tests;
+mod misses;
 mod page_zero;
 mod redb_store;
+#[cfg(test)]
+pub(crate) mod slow_disk;
 pub mod snapshot_format;
+mod store_file;
 mod tables;
 mod write_buffer;
 
+pub(crate) use misses::{Demand, take_loaded_bytes};
 pub use redb_store::RedbStore;
 
 use std::fmt::Display;

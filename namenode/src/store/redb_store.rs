@@ -15,10 +15,16 @@ use redb::{Database, DatabaseError, StorageError, WriteTransaction};
 use super::blocking::off_worker;
 use super::buffered::{BufferedTxn, BufferedView};
 use super::checksummed_file::ChecksummedFile;
+use super::misses::Demand;
 use super::tables::{ReadView, definition};
+use super::write_buffer::MAX_RECORDS;
 use super::{damaged, engine};
 use crate::fatal::panic_message;
 use crate::raft_thread;
+
+/// Bytes of the cache for each record in the write buffer of a cold store. The pages that a flush changes are then still
+/// cached; otherwise it would read them again, one at a time.
+const CACHE_BYTES_PER_RECORD: usize = 16 << 10;
 
 /// The store of one namenode.
 #[derive(Debug)]
@@ -27,6 +33,7 @@ pub struct RedbStore {
     /// Held during a transaction.
     writer: Mutex<()>,
     freed_bytes: AtomicI64,
+    demand: Arc<Demand>,
     path: PathBuf,
     cache_bytes: usize,
     disk: SharedDisk,
@@ -64,6 +71,7 @@ impl RedbStore {
             current,
             writer: Mutex::default(),
             freed_bytes: AtomicI64::default(),
+            demand: Arc::default(),
             path,
             cache_bytes,
             disk,
@@ -104,6 +112,16 @@ impl RedbStore {
     /// Returns the disk that holds the store.
     pub fn disk(&self) -> &SharedDisk {
         &self.disk
+    }
+
+    /// Returns what the store's changes need from the disk.
+    pub(crate) fn demand(&self) -> &Arc<Demand> {
+        &self.demand
+    }
+
+    /// Returns the size of the engine's cache in bytes.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.cache_bytes
     }
 
     /// Returns the size of the store's file in bytes, and the space of its file system.
@@ -148,6 +166,13 @@ impl RedbStore {
         let _old = std::mem::replace(&mut *self.current.write(), view);
     }
 
+    fn max_buffered_records(&self) -> usize {
+        match self.demand.is_cold() {
+            true => MAX_RECORDS.min(self.cache_bytes / CACHE_BYTES_PER_RECORD),
+            false => MAX_RECORDS,
+        }
+    }
+
     /// Runs a transaction. `durability` is that of the engine's commit, if the transaction flushes the write buffer.
     fn transact(
         &self,
@@ -157,8 +182,8 @@ impl RedbStore {
         let _writer = self.lock_writer();
         let mut flushed = None;
         let changes = {
-            let mut txn = BufferedTxn::begin(self.view(), &mut flushed);
-            body(&mut txn)?;
+            let mut txn = BufferedTxn::begin(self.view(), self.max_buffered_records(), &mut flushed);
+            self.demand.observe(|| body(&mut txn))?;
             self.freed_bytes.fetch_add(txn.freed_bytes(), Ordering::Relaxed);
             txn.finish()
         };

@@ -46,9 +46,9 @@ impl WriteBuffer {
         self.records += usize::from(records.insert(key, value).is_none());
     }
 
-    /// Returns true if [`WriteBuffer::merge`] would leave this buffer within its limits.
-    pub fn has_room_for(&self, later: &WriteBuffer) -> bool {
-        self.records + later.records <= MAX_RECORDS && self.written_bytes + later.written_bytes <= MAX_BYTES
+    /// Returns true if [`WriteBuffer::merge`] would leave this buffer within `max_records` and [`MAX_BYTES`].
+    pub fn has_room_for(&self, later: &WriteBuffer, max_records: usize) -> bool {
+        self.records + later.records <= max_records && self.written_bytes + later.written_bytes <= MAX_BYTES
     }
 
     /// Adds later changes.

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use cairn_host::disk::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space};
+use cairn_host::disk::{Access, CachedRead, Disk, DiskFile, DiskLock, FileType, Handle, Space};
 use parking_lot::Mutex;
 
 use super::path_key::PathKey;
@@ -242,6 +242,10 @@ impl DiskFile for OpenFile {
             buffer[..read].copy_from_slice(&held[..read]);
             read
         })
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<CachedRead> {
+        self.read_exact_at(buffer, offset).map(|()| CachedRead::Hit)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

@@ -1,0 +1,86 @@
+//! The store's calls of its file. A read that has to wait for the disk is told from one that the kernel's cache serves.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use cairn_host::disk::{CachedRead, Handle};
+
+use super::blocking::off_worker;
+use super::misses;
+use crate::raft_thread;
+
+/// Where the kernel does not tell what it has cached, a read that takes this long has missed.
+const SLOW_READ: Duration = Duration::from_micros(200);
+/// Number of reads after a slow one that are expected to miss, too.
+const READS_AFTER_SLOW: u32 = 16;
+
+/// The open file of a store.
+#[derive(Debug)]
+pub(super) struct StoreFile {
+    file: Handle,
+    /// The kernel or the file system has no reads that refuse to wait.
+    hides_cache: AtomicBool,
+    /// For such a file, the number of further reads that are expected to miss.
+    expected_misses: AtomicU32,
+}
+
+impl StoreFile {
+    pub fn new(file: Handle) -> StoreFile {
+        StoreFile { file, hides_cache: AtomicBool::new(false), expected_misses: AtomicU32::new(0) }
+    }
+
+    /// Returns the file itself.
+    pub fn handle(&self) -> &Handle {
+        &self.file
+    }
+
+    /// Fills `buffer` from `offset` on. A miss gives up the runtime's worker.
+    pub fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if !self.hides_cache.load(Ordering::Relaxed) {
+            match self.file.read_cached_at(buffer, offset)? {
+                CachedRead::Hit => return Ok(()),
+                CachedRead::Miss => return self.miss(|file| file.read_exact_at(buffer, offset)),
+                CachedRead::Unsupported => self.hides_cache.store(true, Ordering::Relaxed),
+            }
+        }
+        self.read_and_time(buffer, offset)
+    }
+
+    /// Makes a call that waits for the disk on behalf of a read.
+    pub fn miss(&self, call: impl FnOnce(&Handle) -> io::Result<()>) -> io::Result<()> {
+        misses::record_miss();
+        off_worker(|| call(&self.file))
+    }
+
+    /// Reads a file that hides its cache, and takes the time of the last reads for that of the next.
+    fn read_and_time(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let expected = self.expected_misses.load(Ordering::Relaxed);
+        let mut read = |file: &Handle| {
+            let began = Instant::now();
+            file.read_exact_at(buffer, offset)?;
+            let is_slow = began.elapsed() >= SLOW_READ;
+            let next = if is_slow { READS_AFTER_SLOW } else { expected.saturating_sub(1) };
+            self.expected_misses.store(next, Ordering::Relaxed);
+            Ok(())
+        };
+        if expected > 0 {
+            return self.miss(read);
+        }
+
+        raft_thread::leave();
+        read(&self.file)
+    }
+
+    pub fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.file.write_at(bytes, offset)
+    }
+
+    pub fn set_length(&self, length: u64) -> io::Result<()> {
+        self.file.set_length(length)
+    }
+
+    pub fn sync_data(&self) -> io::Result<()> {
+        off_worker(|| self.file.sync_data())
+    }
+}
