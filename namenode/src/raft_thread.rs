@@ -71,6 +71,20 @@ pub fn with_budget<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Runs `work` on a thread of the blocking pool, which has no tasks to pass on.
+pub fn without_budget<T>(work: impl FnOnce() -> T) -> T {
+    struct Restore(Option<usize>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            // The thread may become the worker later.
+            FULL_BUDGET.set(self.0);
+        }
+    }
+
+    let _outer = Restore(FULL_BUDGET.take());
+    work()
+}
+
 /// Counts a record that is read, and leaves the Raft thread if the budget is spent.
 pub fn count_record() {
     match BUDGET.get() {

@@ -363,6 +363,7 @@ async fn handle_batch(
                             confinement,
                             query,
                             lease,
+                            is_session_expired: expired,
                             readable: Readable::Nothing,
                             slot,
                         }),

@@ -12,6 +12,7 @@ mod mutations;
 pub mod narrowed;
 mod policies;
 pub mod queries;
+pub mod query_pool;
 pub mod redaction;
 pub mod reply_queue;
 mod reply_sender;

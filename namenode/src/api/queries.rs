@@ -24,6 +24,7 @@ use crate::leader::users::MAX_LISTED;
 use crate::membership::member::Member;
 use crate::metrics::{query_name, query_number};
 use crate::raft_thread;
+use crate::store::if_cached;
 
 /// Maximum number of queries answered from one view before other tasks run.
 const QUERIES_AT_ONCE: usize = 64;
@@ -50,6 +51,8 @@ pub struct PendingQuery {
     pub query: Query,
     /// The client wants a lease on what the answer is about.
     pub lease: bool,
+    /// Its batch names a session that has ended.
+    pub is_session_expired: bool,
     /// What the caller may read of the chunks in the answer, once there is one.
     pub readable: Readable,
     /// Slot for the reply.
@@ -68,7 +71,14 @@ pub fn open(member: &Member, session: u64, query: &Query) -> Result<(), Error> {
     }
 }
 
-/// Answers queries in place: most take microseconds, less than moving them to another thread.
+/// An answer, from a view that shows all changes up to `latest_change`.
+struct Answered {
+    answer: Answer,
+    latest_change: u64,
+}
+
+/// Answers queries in place: most take microseconds, less than moving them to another thread. One that has to wait for
+/// the disk or for a delegation gets a task of its own.
 pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: Vec<PendingQuery>) {
     let mut pending = VecDeque::from(pending);
     while !pending.is_empty() {
@@ -77,12 +87,10 @@ pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: V
             if pending.len() >= MANY_QUERIES {
                 raft_thread::leave();
             }
-            let (mut answers, mut spent) = (Vec::new(), Duration::ZERO);
+            let (mut answers, since) = (Vec::new(), Instant::now());
             for next in pending.iter_mut().take(QUERIES_AT_ONCE) {
-                let (answer, took) = answer_one(member, view, next)?;
-                answers.push(answer);
-                spent += took;
-                if spent >= TIME_AT_ONCE {
+                answers.push(answer_in_place(member, view, next)?);
+                if since.elapsed() >= TIME_AT_ONCE {
                     break;
                 }
             }
@@ -91,12 +99,18 @@ pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: V
         match answered {
             Ok(answers) => {
                 for (pending, answer) in pending.drain(..answers.len()).zip(answers) {
-                    match conflict_in(&answer) {
-                        Some(conflict) => {
-                            recalls.resolve(conflict, &member.sessions, &member.replication);
-                            tokio::spawn(answer_later(Arc::clone(member), Arc::clone(recalls), pending));
+                    match answer {
+                        Some(answer) if conflict_in(&answer).is_none() => {
+                            finish(member, pending, answer, latest_change)
                         }
-                        None => finish(member, pending, answer, latest_change),
+                        answer => {
+                            let conflict = answer.as_ref().and_then(conflict_in);
+                            if let Some(conflict) = conflict {
+                                recalls.resolve(conflict, &member.sessions, &member.replication);
+                            }
+                            let (member, recalls) = (Arc::clone(member), Arc::clone(recalls));
+                            tokio::spawn(answer_later(member, recalls, pending, conflict));
+                        }
                     }
                 }
             }
@@ -108,24 +122,37 @@ pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: V
     }
 }
 
-/// Answers a query once the delegation is returned. After a timeout the client has to retry: this namenode may no
-/// longer lead, or the delegation's session may have no stream. The slots for replies limit how many wait.
-async fn answer_later(member: Arc<Member>, recalls: Arc<Recalls>, mut pending: PendingQuery) {
-    let until = Instant::now() + RECALL_TIMEOUT;
+/// Answers a query that has missed the cache, or has `met` a delegation, once that is returned. After a timeout the
+/// client has to retry: this namenode may no longer lead, or the delegation's session may have no stream. The slots for
+/// replies limit how many wait.
+async fn answer_later(
+    member: Arc<Member>,
+    recalls: Arc<Recalls>,
+    mut pending: PendingQuery,
+    mut met: Option<DelegationConflict>,
+) {
+    let mut until = met.map(|_| Instant::now() + RECALL_TIMEOUT);
     loop {
-        recalls.wait().await;
-        if let Some(error) = member.refusal() {
-            return pending.slot.reject(pending.id, error);
+        let mut answered = Ok(None);
+        if met.is_some() {
+            recalls.wait().await;
+            answered = answer_afresh(&member, |view| answer_in_place(&member, view, &mut pending));
         }
-        let latest_change = member.leases.latest_change();
-        let answer = match member.view(|view| Ok(Some(answer_one(&member, view, &mut pending)?.0))) {
-            Ok(Some(answer)) => answer,
+        if matches!(answered, Ok(None)) {
+            // After a panic the slot is lost, and the client sends the query again.
+            let Some(returned) = answer_in_pool(&member, pending).await else { return };
+            (pending, answered) = returned;
+        }
+
+        let Answered { answer, latest_change } = match answered {
+            Ok(Some(answered)) => answered,
             Ok(None) => return pending.slot.reject(pending.id, ErrorCode::Unavailable.because("no answer")),
             Err(error) => return pending.slot.reject(pending.id, error),
         };
-        match conflict_in(&answer) {
+        met = conflict_in(&answer);
+        match met {
             None => return finish(&member, pending, answer, latest_change),
-            Some(conflict) if Instant::now() >= until => {
+            Some(conflict) if Instant::now() >= *until.get_or_insert(Instant::now() + RECALL_TIMEOUT) => {
                 return pending.slot.reject(pending.id, conflict.error());
             }
             Some(conflict) => recalls.resolve(conflict, &member.sessions, &member.replication),
@@ -133,12 +160,46 @@ async fn answer_later(member: Arc<Member>, recalls: Arc<Recalls>, mut pending: P
     }
 }
 
-/// Returns the answer, and the time that it took.
-fn answer_one(
+/// Answers a query on a thread that may wait for the disk, and returns it with the answer. It has no view while it
+/// waits for that thread.
+async fn answer_in_pool(
+    member: &Arc<Member>,
+    mut pending: PendingQuery,
+) -> Option<(PendingQuery, Result<Option<Answered>, Error>)> {
+    let shared = Arc::clone(member);
+    let query = move || {
+        let answered = answer_afresh(&shared, |view| answer_one(&shared, view, &mut pending).map(Some));
+        (pending, answered)
+    };
+    member.query_pool.run(query).await
+}
+
+/// Runs `answer` over a new view, if this namenode still leads.
+fn answer_afresh(
+    member: &Member,
+    answer: impl FnMut(&dyn View) -> Result<Option<Answer>, StoreError>,
+) -> Result<Option<Answered>, Error> {
+    if let Some(error) = member.refusal() {
+        return Err(error);
+    }
+    let latest_change = member.leases.latest_change();
+    Ok(member.view(answer)?.map(|answer| Answered { answer, latest_change }))
+}
+
+/// Returns the answer, or `None` if the query is to wait for the disk elsewhere.
+fn answer_in_place(
     member: &Member,
     view: &dyn View,
     pending: &mut PendingQuery,
-) -> Result<(Answer, Duration), StoreError> {
+) -> Result<Option<Answer>, StoreError> {
+    // The client would take an answer in a later message than that news for a renewal of the session.
+    if pending.is_session_expired {
+        return answer_one(member, view, pending).map(Some);
+    }
+    if_cached(view, |view| answer_one(member, view, pending)).transpose()
+}
+
+fn answer_one(member: &Member, view: &dyn View, pending: &mut PendingQuery) -> Result<Answer, StoreError> {
     let since = Instant::now();
     let mut answer = match (&pending.confinement, &pending.query.op) {
         (_, Some(query::Op::ListTraffic(request))) if pending.caller.subdir().is_none() => {
@@ -186,7 +247,7 @@ fn answer_one(
     member.counters.queries.record(operation, done, took);
     trace::done(pending.request, query_name(operation), took, !done);
     pending.slot.add_query_time(took);
-    Ok((answer, took))
+    Ok(answer)
 }
 
 fn conflict_in(answer: &Answer) -> Option<DelegationConflict> {

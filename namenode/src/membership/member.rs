@@ -23,6 +23,7 @@ use prost::Message;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::api::query_pool::QueryPool;
 use crate::background_tasks::{BuildChunkIndex, EmptyTrash, ReleaseSnapshots, WorkOffBacklogs, run_task};
 use crate::backup::schedules;
 use crate::config::Config;
@@ -64,6 +65,8 @@ pub struct Member {
     pub group: RaftHandle,
     /// The namespace.
     pub store: Arc<RedbStore>,
+    /// Runs the queries that wait for its disk.
+    pub query_pool: QueryPool,
     /// The space on its disk.
     pub space: DiskSpace,
     /// Proposes commands to the log.
@@ -242,6 +245,7 @@ impl Member {
         Ok(Arc::new(Member {
             group,
             store,
+            query_pool: QueryPool::default(),
             space,
             proposer,
             replication: datanodes,

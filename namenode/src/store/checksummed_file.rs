@@ -20,9 +20,9 @@ use cairn_proto::checksum::crc32c;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use redb::StorageBackend;
 
-use super::misses;
 use super::page_zero::PageZero;
 use super::store_file::StoreFile;
+use super::{cached_view, misses};
 use crate::raft_thread;
 
 /// Size of a page in bytes.
@@ -176,6 +176,47 @@ impl ChecksummedFile {
     fn load(&self, offset: u64, length: usize) -> io::Result<()> {
         let mut numbers = offset / (GROUP * PAGE)..(offset + length as u64).div_ceil(GROUP * PAGE);
         numbers.try_for_each(|number| self.load_group(number))
+    }
+
+    fn write_pages(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.load(offset, data.len())?;
+        let mut kept = self.exclusive();
+        let mut data = data;
+        let mut offset = offset;
+        if offset < PAGE {
+            let (of_head, rest) = data.split_at(data.len().min((PAGE - offset) as usize));
+            if !kept.head.write(offset as usize, of_head) {
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, "page 0 has no room for this"));
+            }
+            (data, offset) = (rest, PAGE);
+        }
+        let mut done = 0;
+        for (place, bytes) in runs(offset, data.len()) {
+            self.file.write_at(&data[done..done + bytes], place)?;
+            done += bytes;
+        }
+        let mut done = 0;
+        for (number, _, bytes) in parts(offset, data.len()) {
+            let page = &data[done..done + bytes];
+            done += bytes;
+            let sum = if bytes as u64 == PAGE {
+                sum_of(page, number)
+            } else {
+                let mut page = vec![0; PAGE as usize];
+                self.file.read_exact_at(&mut page, place(number))?;
+                sum_of(&page, number)
+            };
+            let outside =
+                || io::Error::new(io::ErrorKind::InvalidInput, format!("page {number} is past the end"));
+            let group = kept
+                .groups
+                .get_mut((number / GROUP) as usize)
+                .and_then(OnceLock::get_mut)
+                .ok_or_else(outside)?;
+            group.sums[(number % GROUP) as usize] = sum;
+            group.changed = true;
+        }
+        Ok(())
     }
 
     /// Verifies a page of a group that is loaded.
@@ -342,46 +383,9 @@ impl StorageBackend for ChecksummedFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        // The engine also writes during a read, to make room in its cache.
+        // The engine also writes during a read, to make room in its cache. It holds a lock then.
         raft_thread::leave();
-        self.load(offset, data.len())?;
-        let mut kept = self.exclusive();
-        let mut data = data;
-        let mut offset = offset;
-        if offset < PAGE {
-            let (of_head, rest) = data.split_at(data.len().min((PAGE - offset) as usize));
-            if !kept.head.write(offset as usize, of_head) {
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, "page 0 has no room for this"));
-            }
-            (data, offset) = (rest, PAGE);
-        }
-        let mut done = 0;
-        for (place, bytes) in runs(offset, data.len()) {
-            self.file.write_at(&data[done..done + bytes], place)?;
-            done += bytes;
-        }
-        let mut done = 0;
-        for (number, _, bytes) in parts(offset, data.len()) {
-            let page = &data[done..done + bytes];
-            done += bytes;
-            let sum = if bytes as u64 == PAGE {
-                sum_of(page, number)
-            } else {
-                let mut page = vec![0; PAGE as usize];
-                self.file.read_exact_at(&mut page, place(number))?;
-                sum_of(&page, number)
-            };
-            let outside =
-                || io::Error::new(io::ErrorKind::InvalidInput, format!("page {number} is past the end"));
-            let group = kept
-                .groups
-                .get_mut((number / GROUP) as usize)
-                .and_then(OnceLock::get_mut)
-                .ok_or_else(outside)?;
-            group.sums[(number % GROUP) as usize] = sum;
-            group.changed = true;
-        }
-        Ok(())
+        cached_view::without_giving_up(|| self.write_pages(offset, data))
     }
 }
 

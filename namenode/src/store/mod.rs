@@ -6,6 +6,7 @@
 
 mod blocking;
 mod buffered;
+mod cached_view;
 mod checksummed_file;
 #[cfg(test)]
 mod crash_tests;
@@ -19,6 +20,7 @@ mod store_file;
 mod tables;
 mod write_buffer;
 
+pub(crate) use cached_view::if_cached;
 pub(crate) use misses::{Demand, take_loaded_bytes};
 pub use redb_store::RedbStore;
 

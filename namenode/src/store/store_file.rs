@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cairn_host::disk::{CachedRead, Handle};
 
 use super::blocking::off_worker;
-use super::misses;
+use super::{cached_view, misses};
 use crate::raft_thread;
 
 /// Where the kernel does not tell what it has cached, a read that takes this long has missed.
@@ -47,8 +47,9 @@ impl StoreFile {
         self.read_and_time(buffer, offset)
     }
 
-    /// Makes a call that waits for the disk on behalf of a read.
+    /// Makes a call that waits for the disk on behalf of a read, unless that is one of [`cached_view::if_cached`].
     pub fn miss(&self, call: impl FnOnce(&Handle) -> io::Result<()>) -> io::Result<()> {
+        cached_view::give_up();
         misses::record_miss();
         off_worker(|| call(&self.file))
     }

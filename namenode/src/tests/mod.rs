@@ -1,6 +1,7 @@
 //! Whole namenodes on loopback: each in a runtime of its own, so that stopping one takes all its tasks at once.
 
 mod catch_up;
+mod cold;
 mod full_disk;
 mod group;
 mod old_clients;
