@@ -28,6 +28,7 @@ use crate::background_tasks::{BuildChunkIndex, EmptyTrash, ReleaseSnapshots, Wor
 use crate::backup::schedules;
 use crate::config::Config;
 use crate::disk_space::DiskSpace;
+use crate::disk_watchdog;
 use crate::fatal::FatalSignal;
 use crate::identity::{Identity, Phase};
 use crate::leader::commit_barrier::CommitBarrier;
@@ -236,6 +237,11 @@ impl Member {
             alarm.spawn("the task that reduces backlogs", reducing),
             alarm.spawn("the task that measures the disk", space.clone().watch(Arc::downgrade(&store))),
         ];
+        if config.disk.blocks() {
+            tasks.push(
+                alarm.spawn("the task that watches the store", watch_store(store.clone(), alarm.clone())),
+            );
+        }
         if is_new {
             // The namenode that forms the group is campaigning, and several candidates would split the votes.
             group.postpone_campaign(FIRST_CAMPAIGN_DELAY);
@@ -388,6 +394,12 @@ impl Member {
             tracing::warn!("cannot close the Raft log in order");
         }
     }
+}
+
+/// Raises the alarm if a call of the store's file does not return, be it for a change or for a query.
+async fn watch_store(store: Arc<RedbStore>, alarm: FatalSignal) {
+    disk_watchdog::until_hung(|| store.calls().oldest(), disk_watchdog::CHECK_INTERVAL).await;
+    alarm.raise("the disk does not answer: a read or write of the store does not return");
 }
 
 /// Returns the cluster's first record, in case this namenode is its first leader.

@@ -39,7 +39,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_host::blocking::run_blocking;
 use cairn_host::disk::SharedDisk;
-use cairn_host::timer::next_tick;
 use cairn_proto::fs::Outcome;
 use cairn_proto::{Error, ErrorCode};
 use futures::future::BoxFuture;
@@ -484,13 +483,7 @@ fn raft_config(cluster_id: &str, settings: &GroupSettings) -> Result<Arc<openraf
 /// Raises the alarm if an operation of the log's writer does not complete. `step` is
 /// [`disk_watchdog::CHECK_INTERVAL`].
 async fn watch_log(log: Log, step: Duration, alarm: FatalSignal) {
-    let (mut seen, mut steps) = (None, 0);
-    while steps < disk_watchdog::MAX_MISSED_CHECKS {
-        next_tick(step).await;
-        let now = log.under_way();
-        steps = if now.is_some() && now == seen { steps + 1 } else { 0 };
-        seen = now;
-    }
+    disk_watchdog::until_hung(|| log.under_way(), step).await;
     alarm.raise("the disk does not answer: the log is not written");
 }
 

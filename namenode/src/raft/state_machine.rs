@@ -105,8 +105,10 @@ pub async fn checkpoint_loop(
         if applied == covered {
             continue;
         }
-        let (store, disk) = (store.clone(), store.disk().clone());
-        let result = disk_watchdog::within(run_blocking(&disk, move || store.checkpoint()), step).await;
+        // It waits for the running transaction, which may have many pages to read.
+        let shared = store.clone();
+        let checkpoint = run_blocking(store.disk(), move || shared.checkpoint());
+        let result = disk_watchdog::while_progressing(checkpoint, || store.calls().finished(), step).await;
         let Some(result) = result else {
             return alarm.raise("the disk does not answer: the store is not made durable");
         };

@@ -13,7 +13,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use cairn_host::disk::Handle;
 use cairn_proto::checksum::crc32c;
@@ -23,6 +23,7 @@ use redb::StorageBackend;
 use super::page_zero::PageZero;
 use super::store_file::StoreFile;
 use super::{cached_view, misses};
+use crate::disk_watchdog::Calls;
 use crate::raft_thread;
 
 /// Size of a page in bytes.
@@ -135,6 +136,11 @@ impl ChecksummedFile {
             self.write(at, bytes)?;
         }
         self.sync_data()
+    }
+
+    /// Returns the record of the file's calls.
+    pub fn calls(&self) -> Arc<Calls> {
+        Arc::clone(self.file.calls())
     }
 
     fn shared(&self) -> RwLockReadGuard<'_, PageCache> {

@@ -19,6 +19,7 @@ use super::misses::Demand;
 use super::tables::{ReadView, definition};
 use super::write_buffer::MAX_RECORDS;
 use super::{damaged, engine};
+use crate::disk_watchdog::Calls;
 use crate::fatal::panic_message;
 use crate::raft_thread;
 
@@ -30,6 +31,8 @@ const CACHE_BYTES_PER_RECORD: usize = 16 << 10;
 #[derive(Debug)]
 pub struct RedbStore {
     current: RwLock<BufferedView>,
+    /// The calls of the current file. One that is being built has no time limit: its last sync may be huge.
+    calls: Mutex<Arc<Calls>>,
     /// Held during a transaction.
     writer: Mutex<()>,
     freed_bytes: AtomicI64,
@@ -37,6 +40,12 @@ pub struct RedbStore {
     path: PathBuf,
     cache_bytes: usize,
     disk: SharedDisk,
+}
+
+/// A database, and the calls of its file.
+struct Opened {
+    database: Database,
+    calls: Arc<Calls>,
 }
 
 impl RedbStore {
@@ -61,7 +70,7 @@ impl RedbStore {
     }
 
     fn over(
-        database: Database,
+        Opened { database, calls }: Opened,
         path: PathBuf,
         cache_bytes: usize,
         disk: SharedDisk,
@@ -69,6 +78,7 @@ impl RedbStore {
         let current = RwLock::new(BufferedView::of(Arc::new(database))?);
         Ok(RedbStore {
             current,
+            calls: Mutex::new(calls),
             writer: Mutex::default(),
             freed_bytes: AtomicI64::default(),
             demand: Arc::default(),
@@ -84,14 +94,15 @@ impl RedbStore {
     pub fn replace(&self, fill: impl FnOnce(&RedbStore) -> Result<(), StoreError>) -> Result<(), StoreError> {
         let fresh = self.make_fresh(fill).inspect_err(|_| remove_fresh(&self.path, &self.disk))?;
         let _writer = self.lock_writer();
-        self.publish(fresh);
+        *self.calls.lock() = fresh.calls();
+        self.publish(fresh.view());
         Ok(())
     }
 
     fn make_fresh(
         &self,
         fill: impl FnOnce(&RedbStore) -> Result<(), StoreError>,
-    ) -> Result<BufferedView, StoreError> {
+    ) -> Result<RedbStore, StoreError> {
         let path = fresh_path(&self.path);
         let database = make_database(&path, self.cache_bytes, &self.disk)?;
         let fresh = RedbStore::over(database, path, self.cache_bytes, self.disk.clone())?;
@@ -99,7 +110,7 @@ impl RedbStore {
         // The new file must be complete on disk before it takes the name of the old one.
         fresh.write(Durability::Durable, &mut |_| Ok(()))?;
         put_in_place(&self.path, &self.disk)?;
-        Ok(fresh.view())
+        Ok(fresh)
     }
 
     /// Makes everything applied so far durable. While the disk works, transactions go on until the write buffer is full.
@@ -117,6 +128,11 @@ impl RedbStore {
     /// Returns what the store's changes need from the disk.
     pub(crate) fn demand(&self) -> &Arc<Demand> {
         &self.demand
+    }
+
+    /// Returns the calls of the store's file.
+    pub(crate) fn calls(&self) -> Arc<Calls> {
+        Arc::clone(&self.calls.lock())
     }
 
     /// Returns the size of the engine's cache in bytes.
@@ -242,12 +258,12 @@ fn put_in_place(path: &Path, disk: &SharedDisk) -> Result<(), StoreError> {
 }
 
 /// Creates an empty store at `path`, in place of any file that an earlier process left there.
-fn make_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<Database, StoreError> {
+fn make_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<Opened, StoreError> {
     let file = disk.open(path, Access::Create).map_err(|error| failed(path, error))?;
     use_pages(ChecksummedFile::fresh(file, path), path, cache_bytes)
 }
 
-fn open_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<Database, StoreError> {
+fn open_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<Opened, StoreError> {
     let file = disk.open(path, Access::Write).map_err(|error| failed(path, error))?;
     // Data or a file name that an earlier process failed to sync must not be taken for durable.
     ChecksummedFile::reread(&file)
@@ -273,8 +289,9 @@ fn add_checksums(plain: &Handle, path: &Path, disk: &SharedDisk) -> Result<Handl
     Ok(file)
 }
 
-fn use_pages(pages: ChecksummedFile, path: &Path, cache_bytes: usize) -> Result<Database, StoreError> {
+fn use_pages(pages: ChecksummedFile, path: &Path, cache_bytes: usize) -> Result<Opened, StoreError> {
     let damaged = |error: String| damaged(format!("{}: {error}", path.display()));
+    let calls = pages.calls();
     let mut builder = Database::builder();
     builder.set_cache_size(cache_bytes);
     // On some damage of the file, the engine panics with a failed assertion.
@@ -294,7 +311,7 @@ fn use_pages(pages: ChecksummedFile, path: &Path, cache_bytes: usize) -> Result<
         transaction.open_table(definition(table)).map_err(engine)?;
     }
     transaction.commit().map_err(engine)?;
-    Ok(database)
+    Ok(Opened { database, calls })
 }
 
 impl Store for RedbStore {

@@ -1,6 +1,7 @@
 //! The store's calls of its file. A read that has to wait for the disk is told from one that the kernel's cache serves.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use cairn_host::disk::{CachedRead, Handle};
 
 use super::blocking::off_worker;
 use super::{cached_view, misses};
+use crate::disk_watchdog::Calls;
 use crate::raft_thread;
 
 /// Where the kernel does not tell what it has cached, a read that takes this long has missed.
@@ -19,6 +21,7 @@ const READS_AFTER_SLOW: u32 = 16;
 #[derive(Debug)]
 pub(super) struct StoreFile {
     file: Handle,
+    calls: Arc<Calls>,
     /// The kernel or the file system has no reads that refuse to wait.
     hides_cache: AtomicBool,
     /// For such a file, the number of further reads that are expected to miss.
@@ -27,7 +30,12 @@ pub(super) struct StoreFile {
 
 impl StoreFile {
     pub fn new(file: Handle) -> StoreFile {
-        StoreFile { file, hides_cache: AtomicBool::new(false), expected_misses: AtomicU32::new(0) }
+        StoreFile {
+            file,
+            calls: Arc::default(),
+            hides_cache: AtomicBool::new(false),
+            expected_misses: AtomicU32::new(0),
+        }
     }
 
     /// Returns the file itself.
@@ -35,11 +43,23 @@ impl StoreFile {
         &self.file
     }
 
+    /// Returns the record of its calls.
+    pub fn calls(&self) -> &Arc<Calls> {
+        &self.calls
+    }
+
+    fn call(&self, call: impl FnOnce(&Handle) -> io::Result<()>) -> io::Result<()> {
+        self.calls.watch(|| call(&self.file))
+    }
+
     /// Fills `buffer` from `offset` on. A miss gives up the runtime's worker.
     pub fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         if !self.hides_cache.load(Ordering::Relaxed) {
             match self.file.read_cached_at(buffer, offset)? {
-                CachedRead::Hit => return Ok(()),
+                CachedRead::Hit => {
+                    self.calls.count_finished();
+                    return Ok(());
+                }
                 CachedRead::Miss => return self.miss(|file| file.read_exact_at(buffer, offset)),
                 CachedRead::Unsupported => self.hides_cache.store(true, Ordering::Relaxed),
             }
@@ -51,13 +71,13 @@ impl StoreFile {
     pub fn miss(&self, call: impl FnOnce(&Handle) -> io::Result<()>) -> io::Result<()> {
         cached_view::give_up();
         misses::record_miss();
-        off_worker(|| call(&self.file))
+        off_worker(|| self.call(call))
     }
 
     /// Reads a file that hides its cache, and takes the time of the last reads for that of the next.
     fn read_and_time(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let expected = self.expected_misses.load(Ordering::Relaxed);
-        let mut read = |file: &Handle| {
+        let read = |file: &Handle| {
             let began = Instant::now();
             file.read_exact_at(buffer, offset)?;
             let is_slow = began.elapsed() >= SLOW_READ;
@@ -70,18 +90,18 @@ impl StoreFile {
         }
 
         raft_thread::leave();
-        read(&self.file)
+        self.call(read)
     }
 
     pub fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.file.write_at(bytes, offset)
+        self.call(|file| file.write_at(bytes, offset))
     }
 
     pub fn set_length(&self, length: u64) -> io::Result<()> {
-        self.file.set_length(length)
+        self.call(|file| file.set_length(length))
     }
 
     pub fn sync_data(&self) -> io::Result<()> {
-        off_worker(|| self.file.sync_data())
+        off_worker(|| self.call(|file| file.sync_data()))
     }
 }
