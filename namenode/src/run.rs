@@ -47,7 +47,7 @@ pub(crate) const LOCK: &str = "lock";
 const MAX_STREAMS: u32 = 1024;
 /// Number of open connections from which on new ones are spread over all cores, and not served by the Raft thread.
 const RAFT_THREAD_CONNECTIONS: usize = 16;
-/// Time limit for connections to end when the namenode stops.
+/// Time limit for connections to end, and then for the store to be closed, when the namenode stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a namenode until `shutdown` becomes true (or its sender is dropped), or until a fatal error. After an
@@ -109,15 +109,26 @@ pub async fn run_checked(mut config: Config, shutdown: watch::Receiver<bool>) ->
 
     alarm.disarm();
     closing.send_replace(true);
-    if let Some(member) = node_state.clear_member()
-        && disk_watchdog::within(member.stop(), disk_watchdog::CHECK_INTERVAL).await.is_none()
-    {
-        tracing::warn!("disk not responding at shutdown; the Raft log has the latest changes of the store");
-        // Dropping the last handle of the log waits for its writer, and this process has to end.
-        std::mem::forget(member);
+    let mut store_closed = None;
+    if let Some(member) = node_state.clear_member() {
+        if disk_watchdog::within(member.stop(), disk_watchdog::CHECK_INTERVAL).await.is_none() {
+            tracing::warn!(
+                "disk not responding at shutdown; the Raft log has the latest changes of the store"
+            );
+            // Dropping the last handle of the log waits for its writer, and this process has to end.
+            std::mem::forget(member);
+        } else if result.is_ok() {
+            store_closed = member.store.keep_cache_at_close();
+        }
     }
     if !server.is_finished() && tokio::time::timeout(CLOSE_TIMEOUT, &mut server).await.is_err() {
         server.abort();
+    }
+    // Tasks on other threads may have the last handles of the store.
+    if let Some(closed) = store_closed
+        && tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err()
+    {
+        tracing::info!("the store is still in use at shutdown; the next start reads it from the disk again");
     }
     result
 }

@@ -13,17 +13,17 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use cairn_host::disk::Handle;
 use cairn_proto::checksum::crc32c;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use redb::StorageBackend;
 
+use super::cache_note::TrustedGroups;
 use super::page_zero::PageZero;
-use super::store_file::StoreFile;
+use super::store_file::{FileControl, StoreFile};
 use super::{cached_view, misses};
-use crate::disk_watchdog::Calls;
 use crate::raft_thread;
 
 /// Size of a page in bytes.
@@ -73,6 +73,8 @@ pub(super) struct ChecksummedFile {
     path: PathBuf,
     /// Number of the slot of page 0 with which the file was opened.
     opened_slot: u64,
+    /// The groups that an earlier process has vouched for.
+    inherited: TrustedGroups,
     /// Not held while a read waits for the disk: each write would wait for it, and all further reads for the write.
     /// The engine never writes a page that is being read.
     kept: RwLock<PageCache>,
@@ -83,11 +85,23 @@ impl ChecksummedFile {
     pub fn fresh(file: Handle, path: &Path) -> ChecksummedFile {
         let kept = PageCache { groups: Vec::new(), head: PageZero::new() };
         let file = StoreFile::new(file);
-        ChecksummedFile { file, path: path.to_owned(), opened_slot: 0, kept: RwLock::new(kept) }
+        ChecksummedFile {
+            file,
+            path: path.to_owned(),
+            opened_slot: 0,
+            inherited: TrustedGroups::default(),
+            kept: RwLock::new(kept),
+        }
     }
 
-    /// Opens a file that holds pages already.
+    /// Opens a file that holds pages already, and trusts nothing in the kernel's cache.
+    #[cfg(test)]
     pub fn open(file: Handle, path: &Path) -> io::Result<ChecksummedFile> {
+        ChecksummedFile::open_trusting(file, path, TrustedGroups::default())
+    }
+
+    /// Opens a file that holds pages already. The kernel's cache of the `inherited` groups is kept.
+    pub fn open_trusting(file: Handle, path: &Path, inherited: TrustedGroups) -> io::Result<ChecksummedFile> {
         let pages = file.length()? / PAGE;
         if pages < 2 {
             return Err(damaged(path, "is too short"));
@@ -98,7 +112,13 @@ impl ChecksummedFile {
         let (opened_slot, count) = (head.number(), pages.div_ceil(GROUP + 1));
         let groups = (0..count).map(|_| OnceLock::new()).collect();
         let kept = RwLock::new(PageCache { groups, head });
-        let opened = ChecksummedFile { file: StoreFile::new(file), path: path.to_owned(), opened_slot, kept };
+        let opened = ChecksummedFile {
+            file: StoreFile::new(file),
+            path: path.to_owned(),
+            opened_slot,
+            inherited,
+            kept,
+        };
         // If a slot is broken, any group may hold the proof that it was the one that counts.
         for number in 0..if PageZero::has_both_slots(&page) { 1 } else { count } {
             opened.load_group(number)?;
@@ -106,7 +126,7 @@ impl ChecksummedFile {
         Ok(opened)
     }
 
-    /// As `DiskFile::reread`, before [`ChecksummedFile::open`]. Dropping a large file from the kernel's cache takes
+    /// As `DiskFile::reread`, before the file is opened. Dropping a large file from the kernel's cache takes
     /// seconds, so only its start is dropped here, and each group before its first use.
     pub fn reread(file: &Handle) -> io::Result<()> {
         if file.as_file().is_none() {
@@ -138,9 +158,9 @@ impl ChecksummedFile {
         self.sync_data()
     }
 
-    /// Returns the record of the file's calls.
-    pub fn calls(&self) -> Arc<Calls> {
-        Arc::clone(self.file.calls())
+    /// Returns what the store keeps of the file.
+    pub fn control(&self) -> FileControl {
+        self.file.control().clone()
     }
 
     fn shared(&self) -> RwLockReadGuard<'_, PageCache> {
@@ -161,7 +181,7 @@ impl ChecksummedFile {
             return Ok(());
         }
 
-        if self.file.handle().as_file().is_some() {
+        if self.file.handle().as_file().is_some() && !self.inherited.contains(number) {
             self.file.miss(|file| drop_cached(file, number))?;
         }
         let mut page = vec![0; PAGE as usize];
@@ -385,6 +405,15 @@ impl StorageBackend for ChecksummedFile {
         // redb also syncs in the middle of a transaction, when its file grows.
         self.file.sync_data()?;
         self.exclusive().head.synced(of_head);
+        Ok(())
+    }
+
+    fn close(&self) -> io::Result<()> {
+        let mut trusted = self.inherited.clone();
+        let kept = self.shared();
+        let loaded = (0..).zip(&kept.groups).filter(|(_, group)| group.get().is_some());
+        loaded.for_each(|(number, _)| trusted.insert(number));
+        self.file.close(&trusted);
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 
 mod blocking;
 mod buffered;
+mod cache_note;
 mod cached_view;
 mod checksummed_file;
 #[cfg(test)]

@@ -11,14 +11,16 @@ use cairn_host::disk::{Access, FileType, Handle, SharedDisk, Space};
 use cairn_metadata::store::{Durability, ReadBody, Store, StoreError, Table, View, WriteBody};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use redb::{Database, DatabaseError, StorageError, WriteTransaction};
+use tokio::sync::oneshot;
 
 use super::blocking::off_worker;
 use super::buffered::{BufferedTxn, BufferedView};
 use super::checksummed_file::ChecksummedFile;
 use super::misses::Demand;
+use super::store_file::FileControl;
 use super::tables::{ReadView, definition};
 use super::write_buffer::MAX_RECORDS;
-use super::{damaged, engine};
+use super::{cache_note, damaged, engine};
 use crate::disk_watchdog::Calls;
 use crate::fatal::panic_message;
 use crate::raft_thread;
@@ -31,8 +33,8 @@ const CACHE_BYTES_PER_RECORD: usize = 16 << 10;
 #[derive(Debug)]
 pub struct RedbStore {
     current: RwLock<BufferedView>,
-    /// The calls of the current file. One that is being built has no time limit: its last sync may be huge.
-    calls: Mutex<Arc<Calls>>,
+    /// Of the current file. The calls of one that is being built have no time limit: its last sync may be huge.
+    control: Mutex<FileControl>,
     /// Held during a transaction.
     writer: Mutex<()>,
     freed_bytes: AtomicI64,
@@ -42,10 +44,10 @@ pub struct RedbStore {
     disk: SharedDisk,
 }
 
-/// A database, and the calls of its file.
+/// A database, and what the store keeps of its file.
 struct Opened {
     database: Database,
-    calls: Arc<Calls>,
+    control: FileControl,
 }
 
 impl RedbStore {
@@ -70,7 +72,7 @@ impl RedbStore {
     }
 
     fn over(
-        Opened { database, calls }: Opened,
+        Opened { database, control }: Opened,
         path: PathBuf,
         cache_bytes: usize,
         disk: SharedDisk,
@@ -78,7 +80,7 @@ impl RedbStore {
         let current = RwLock::new(BufferedView::of(Arc::new(database))?);
         Ok(RedbStore {
             current,
-            calls: Mutex::new(calls),
+            control: Mutex::new(control),
             writer: Mutex::default(),
             freed_bytes: AtomicI64::default(),
             demand: Arc::default(),
@@ -94,7 +96,7 @@ impl RedbStore {
     pub fn replace(&self, fill: impl FnOnce(&RedbStore) -> Result<(), StoreError>) -> Result<(), StoreError> {
         let fresh = self.make_fresh(fill).inspect_err(|_| remove_fresh(&self.path, &self.disk))?;
         let _writer = self.lock_writer();
-        *self.calls.lock() = fresh.calls();
+        *self.control.lock() = fresh.control.lock().clone();
         self.publish(fresh.view());
         Ok(())
     }
@@ -132,7 +134,14 @@ impl RedbStore {
 
     /// Returns the calls of the store's file.
     pub(crate) fn calls(&self) -> Arc<Calls> {
-        Arc::clone(&self.calls.lock())
+        Arc::clone(&self.control.lock().calls)
+    }
+
+    /// Lets the next process keep the kernel's cache of the file, which is closed with the store's last handle and view.
+    /// The receiver waits for that. `None`: the disk has no such cache.
+    pub(crate) fn keep_cache_at_close(&self) -> Option<oneshot::Receiver<()>> {
+        let keep = || self.control.lock().keep_cache_at_close(self.disk.clone(), self.path.clone());
+        self.disk.blocks().then(keep)
     }
 
     /// Returns the size of the engine's cache in bytes.
@@ -265,8 +274,10 @@ fn make_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<O
 
 fn open_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<Opened, StoreError> {
     let file = disk.open(path, Access::Write).map_err(|error| failed(path, error))?;
+    let trusted = cache_note::take(&**disk, path, &file);
     // Data or a file name that an earlier process failed to sync must not be taken for durable.
-    ChecksummedFile::reread(&file)
+    let reread = if trusted.contains(0) { file.sync_all() } else { ChecksummedFile::reread(&file) };
+    reread
         .and_then(|()| disk.sync_dir(path.parent().unwrap_or(path)))
         .map_err(|error| failed(path, error))?;
     let mut head = [0; 16];
@@ -275,7 +286,7 @@ fn open_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<O
         Ok(_) => file,
         Err(error) => return Err(failed(path, error)),
     };
-    let pages = ChecksummedFile::open(file, path).map_err(|error| failed(path, error))?;
+    let pages = ChecksummedFile::open_trusting(file, path, trusted).map_err(|error| failed(path, error))?;
     use_pages(pages, path, cache_bytes)
 }
 
@@ -291,7 +302,7 @@ fn add_checksums(plain: &Handle, path: &Path, disk: &SharedDisk) -> Result<Handl
 
 fn use_pages(pages: ChecksummedFile, path: &Path, cache_bytes: usize) -> Result<Opened, StoreError> {
     let damaged = |error: String| damaged(format!("{}: {error}", path.display()));
-    let calls = pages.calls();
+    let control = pages.control();
     let mut builder = Database::builder();
     builder.set_cache_size(cache_bytes);
     // On some damage of the file, the engine panics with a failed assertion.
@@ -311,7 +322,7 @@ fn use_pages(pages: ChecksummedFile, path: &Path, cache_bytes: usize) -> Result<
         transaction.open_table(definition(table)).map_err(engine)?;
     }
     transaction.commit().map_err(engine)?;
-    Ok(Opened { database, calls })
+    Ok(Opened { database, control })
 }
 
 impl Store for RedbStore {

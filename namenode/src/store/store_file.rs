@@ -1,13 +1,17 @@
 //! The store's calls of its file. A read that has to wait for the disk is told from one that the kernel's cache serves.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use cairn_host::disk::{CachedRead, Handle};
+use cairn_host::disk::{CachedRead, Handle, SharedDisk};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::blocking::off_worker;
+use super::cache_note::{self, TrustedGroups};
 use super::{cached_view, misses};
 use crate::disk_watchdog::Calls;
 use crate::raft_thread;
@@ -17,11 +21,36 @@ const SLOW_READ: Duration = Duration::from_micros(200);
 /// Number of reads after a slow one that are expected to miss, too.
 const READS_AFTER_SLOW: u32 = 16;
 
+/// What the store keeps of its file, which belongs to the engine. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FileControl {
+    pub calls: Arc<Calls>,
+    orderly_close: Arc<Mutex<Option<OrderlyClose>>>,
+}
+
+#[derive(Debug)]
+struct OrderlyClose {
+    disk: SharedDisk,
+    path: PathBuf,
+    closed: oneshot::Sender<()>,
+}
+
+impl FileControl {
+    /// Has the file leave a [`cache_note`] for the store at `path` when it is closed. The receiver waits for that.
+    pub fn keep_cache_at_close(&self, disk: SharedDisk, path: PathBuf) -> oneshot::Receiver<()> {
+        let (closed, is_closed) = oneshot::channel();
+        *self.orderly_close.lock() = Some(OrderlyClose { disk, path, closed });
+        is_closed
+    }
+}
+
 /// The open file of a store.
 #[derive(Debug)]
 pub(super) struct StoreFile {
     file: Handle,
-    calls: Arc<Calls>,
+    control: FileControl,
+    /// A call has failed, so the kernel's cache may differ from the disk.
+    has_failed: AtomicBool,
     /// The kernel or the file system has no reads that refuse to wait.
     hides_cache: AtomicBool,
     /// For such a file, the number of further reads that are expected to miss.
@@ -32,7 +61,8 @@ impl StoreFile {
     pub fn new(file: Handle) -> StoreFile {
         StoreFile {
             file,
-            calls: Arc::default(),
+            control: FileControl::default(),
+            has_failed: AtomicBool::new(false),
             hides_cache: AtomicBool::new(false),
             expected_misses: AtomicU32::new(0),
         }
@@ -43,13 +73,13 @@ impl StoreFile {
         &self.file
     }
 
-    /// Returns the record of its calls.
-    pub fn calls(&self) -> &Arc<Calls> {
-        &self.calls
+    pub fn control(&self) -> &FileControl {
+        &self.control
     }
 
     fn call(&self, call: impl FnOnce(&Handle) -> io::Result<()>) -> io::Result<()> {
-        self.calls.watch(|| call(&self.file))
+        let result = self.control.calls.watch(|| call(&self.file));
+        result.inspect_err(|_| self.has_failed.store(true, Ordering::SeqCst))
     }
 
     /// Fills `buffer` from `offset` on. A miss gives up the runtime's worker.
@@ -57,7 +87,7 @@ impl StoreFile {
         if !self.hides_cache.load(Ordering::Relaxed) {
             match self.file.read_cached_at(buffer, offset)? {
                 CachedRead::Hit => {
-                    self.calls.count_finished();
+                    self.control.calls.count_finished();
                     return Ok(());
                 }
                 CachedRead::Miss => return self.miss(|file| file.read_exact_at(buffer, offset)),
@@ -103,5 +133,20 @@ impl StoreFile {
 
     pub fn sync_data(&self) -> io::Result<()> {
         off_worker(|| self.call(|file| file.sync_data()))
+    }
+
+    /// Leaves a note of the `trusted` groups, if that was asked for and is safe. To be called after the last write.
+    pub fn close(&self, trusted: &TrustedGroups) {
+        let Some(OrderlyClose { disk, path, closed }) = self.control.orderly_close.lock().take() else {
+            return;
+        };
+        if !self.has_failed.load(Ordering::SeqCst)
+            && let Err(error) =
+                self.sync_data().and_then(|()| cache_note::leave(&*disk, &path, &self.file, trusted))
+        {
+            tracing::warn!(%error, "cannot keep the kernel's cache of the store; the next start reads it again");
+        }
+        // The namenode may have stopped waiting.
+        let _ = closed.send(());
     }
 }

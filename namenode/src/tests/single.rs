@@ -23,6 +23,23 @@ fn a_namenode_alone_forms_a_cluster_and_keeps_it() {
 }
 
 #[test]
+fn only_an_orderly_stop_lets_the_next_start_keep_the_kernels_cache() {
+    let dir = tempfile::tempdir().unwrap();
+    let configs = configs(dir.path(), 1);
+    let note = configs[0].dir.join("store.cached");
+    let mut node = Node::start(configs[0].clone());
+    let mut client = Client::new(&configs);
+    client.open_session();
+    assert_eq!(node.stop(), Ok(()));
+    assert!(note.exists());
+
+    node.restart();
+    assert_eq!(error_of(&client.mkdir("a")), None);
+    node.kill();
+    assert!(!note.exists());
+}
+
+#[test]
 fn a_mutation_sent_twice_happens_once() {
     let dir = tempfile::tempdir().unwrap();
     let configs = configs(dir.path(), 1);
