@@ -19,6 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::fatal::FatalSignal;
+use crate::membership::apply_backlog;
 use crate::membership::log_clock::LogClock;
 use crate::metrics::{Metrics, mutation_name, mutation_number};
 use crate::raft::{Pending, RaftHandle};
@@ -89,6 +90,12 @@ impl Proposer {
         let (queue, waiting) = mpsc::channel(MAX_QUEUED_COMMANDS);
         alarm.spawn("the task that fills the log", drain(group.clone(), clock, counters.clone(), waiting));
         Proposer { queue, group, counters }
+    }
+
+    /// Returns the pause that the followers' backlog asks for between two changes. The queue itself never waits, since renewals
+    /// and repairs share it.
+    pub fn delay(&self) -> Duration {
+        apply_backlog::delay(&self.group)
     }
 
     /// Proposes a command and waits for its outcome. After an error the command was not executed; only after

@@ -18,6 +18,11 @@ pub fn unreachable_json(cause: &str) -> Value {
     })
 }
 
+/// Returns the time that a namenode needs to apply the committed entries, unless it does not answer or is too old to tell.
+pub fn apply_backlog_ms(node: &fs::NamenodeInfo) -> Option<u64> {
+    node.progress.filter(|_| node.reachable).map(|progress| progress.backlog_ms)
+}
+
 /// Returns the whole status, for programs.
 pub fn as_json(status: &fs::ClusterStatus) -> Value {
     let summary = Summary::of(status);
@@ -32,6 +37,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
             json!({
                 "id": node.id, "address": node.address, "leader": node.leader, "voter": node.voter,
                 "matched": node.matched, "reachable": node.reachable, "version": namenode_version(node),
+                "applied": node.progress.map(|progress| progress.applied), "backlog_ms": apply_backlog_ms(node),
                 "disk": node.disk.map(crate::disks::as_json),
                 "certificate_ends_ns": node.certificate.map(|ends| ends.own_ns),
             })
@@ -97,6 +103,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
             "chunks_emptied": compaction.chunks_emptied,
         },
     });
+    whole["change_delay_ms"] = status.change_delay_ms.into();
     whole["classes"] = classes::as_json(&fs);
     whole["encryption"] = crate::encryption::as_json(status);
     whole["summary"] = summary.as_json();

@@ -7,6 +7,7 @@ use cairn_ops::classes;
 use cairn_ops::health::{namenode_failures_tolerated, replaced, under_replicated, was_dead};
 use cairn_ops::notice::Notice;
 use cairn_ops::repair::Repair;
+use cairn_ops::status::apply_backlog_ms;
 use cairn_ops::summary::{Problem, Summary};
 use cairn_ops::upgrade::{Upgrade, namenode_version};
 
@@ -60,6 +61,10 @@ pub fn render(status: &fs::ClusterStatus) -> String {
     text += &namenodes(status, summary);
     if namenode_failures_tolerated(status) == 0 {
         text.push_str("  if a namenode failed now, the cluster would stop\n");
+    }
+    if status.change_delay_ms > 0 {
+        let delay = output::span(status.change_delay_ms.into());
+        text += &format!("  changes are slowed by {delay} each, until a follower has caught up\n");
     }
     text.push_str("\ndatanodes\n");
     text += &datanodes(status, summary);
@@ -193,13 +198,16 @@ fn scrub_line(status: &fs::ClusterStatus) -> String {
 }
 
 fn namenodes(status: &fs::ClusterStatus, summary: &Summary) -> String {
-    let mut table = Table::new(&[">id", "address", "role", ">log", "state", "version"]);
+    let mut table =
+        Table::new(&[">id", "address", "role", ">log", ">applied", ">backlog", "state", "version"]);
     for (node, shown) in status.namenodes.iter().zip(&summary.namenodes) {
         table.row(vec![
             node.id.to_string(),
             shown.name.clone(),
             shown.role.into(),
             node.matched.to_string(),
+            node.progress.map_or("-".into(), |progress| progress.applied.to_string()),
+            apply_backlog_ms(node).map_or("-".into(), output::span),
             shown.state.clone(),
             namenode_version(node).unwrap_or("-").into(),
         ]);
@@ -318,6 +326,27 @@ mod tests {
     #[test]
     fn a_healthy_cluster_is_called_so() {
         assert!(render(&cluster()).contains("healthy"));
+    }
+
+    #[test]
+    fn a_backlog_is_shown_while_its_namenode_answers() {
+        let mut status = cluster();
+        let progress = Some(fs::ApplyProgress { applied: 40, backlog_ms: 2300 });
+        let follower = |id, reachable| fs::NamenodeInfo { id, reachable, progress, ..Default::default() };
+        status.namenodes.extend([follower(2, true), follower(3, false)]);
+        assert!(!render(&status).contains("slowed"));
+
+        status.change_delay_ms = 300;
+        let text = render(&status).split_whitespace().collect::<Vec<_>>().join(" ");
+        for part in ["0 - - up", "0 40 2.3 s up", "0 40 - unreachable", "changes are slowed by 300 ms each"] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+
+        let json = as_json(&status);
+        let values = |key| [0, 1, 2].map(|at| json["namenodes"][at][key].as_u64());
+        assert_eq!(values("applied"), [None, Some(40), Some(40)]);
+        assert_eq!(values("backlog_ms"), [None, Some(2300), None]);
+        assert_eq!(json["change_delay_ms"], 300);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The replies of one stream that wait, for the sake of other users or for their user's limit.
+//! The replies of one stream that wait, for the sake of other users, for their user's limit, or for the followers.
 //!
 //! They take no slots in the queue of replies, so they keep no call from being received.
 

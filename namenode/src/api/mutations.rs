@@ -20,6 +20,7 @@ use crate::leader::inode_leases::InodeLeases;
 use crate::leader::lapses::Need;
 use crate::leader::recalls::Recalls;
 use crate::leader::{open_recalls, revocation};
+use crate::membership::apply_backlog;
 use crate::membership::member::Member;
 use crate::store::RedbStore;
 
@@ -148,11 +149,14 @@ async fn propose(
     recalls: &Arc<Recalls>,
     CallHeader { request, id, lease }: CallHeader,
     mut command: Command,
-    slot: ReplySlot,
+    mut slot: ReplySlot,
 ) {
     let leases = member.leases.clone();
     let number = (command.session, command.seq);
     let op = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
+    if op.is_some_and(apply_backlog::is_slowed) {
+        slot.delay(member.change_delay());
+    }
     let sealed = match op {
         Some(mutation::Op::Seal(seal)) => Some(seal.chunk),
         _ => None,

@@ -8,6 +8,7 @@ use cairn_proto::control::{Call, CallBatch, Pace, Reply, call, reply};
 use cairn_proto::fs::query;
 use cairn_proto::pace::Urgency;
 use tokio::sync::mpsc::{self, OwnedPermit};
+use tokio::time::Instant;
 
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::users::{Charge, Meter};
@@ -55,6 +56,19 @@ struct Bill {
     /// The part of the cost that all of the leader's threads can share, and the part that they cannot.
     parallel: Duration,
     serial: Duration,
+    /// The batch names a session that has ended.
+    is_expired: bool,
+    /// The reply waits at least for this time, whoever its user is.
+    delay: Duration,
+}
+
+impl Bill {
+    fn charge(self) -> Charge {
+        let cost = self.serial + self.parallel / pairs_of_threads();
+        let charge = self.meter.charge(self.user, self.urgency, cost);
+        let delayed = (!self.delay.is_zero()).then(|| Instant::now() + self.delay);
+        Charge { until: charge.until.max(delayed), ..charge }
+    }
 }
 
 impl ReplySlot {
@@ -75,7 +89,15 @@ impl ReplySlot {
         };
         let urgency = urgency.filter(|_| !is_expired).unwrap_or(Urgency::Upkeep);
         let user = call.user.or(call.cred.as_ref().map(|cred| cred.uid)).unwrap_or(u32::MAX);
-        self.bill = Some(Bill { meter: Arc::clone(meter), user, urgency, parallel, serial });
+        let (meter, delay) = (Arc::clone(meter), Duration::ZERO);
+        self.bill = Some(Bill { meter, user, urgency, parallel, serial, is_expired, delay });
+    }
+
+    /// Holds the reply back for `delay` after the call is executed. Later calls and their replies do not wait.
+    pub fn delay(&mut self, delay: Duration) {
+        if let Some(bill) = self.bill.as_mut().filter(|bill| !bill.is_expired) {
+            bill.delay = delay;
+        }
     }
 
     /// Adds the time that an answer took to the bill, and as much again for encoding and sending it.
@@ -87,10 +109,7 @@ impl ReplySlot {
 
     /// Sends the reply to the call `id`.
     pub fn send(self, id: u64, result: reply::Result, lease: Option<u64>) {
-        let charge =
-            self.bill.map_or_else(Charge::default, |Bill { meter, user, urgency, parallel, serial }| {
-                meter.charge(user, urgency, serial + parallel / pairs_of_threads())
-            });
+        let charge = self.bill.map_or_else(Charge::default, Bill::charge);
         let reply = Reply { id, result: Some(result), lease, ..Reply::default() };
         self.permit.send(Outgoing::Reply(Box::new(reply), charge));
     }
@@ -98,7 +117,7 @@ impl ReplySlot {
     /// Replies at once that the call was not executed.
     pub fn reject(mut self, id: u64, error: Error) {
         if let Some(bill) = &mut self.bill {
-            bill.urgency = Urgency::Upkeep;
+            (bill.urgency, bill.delay) = (Urgency::Upkeep, Duration::ZERO);
         }
         self.send(id, reply::Result::Error(error.into()), None);
     }

@@ -41,7 +41,7 @@ use crate::leader::sessions;
 use crate::membership::features;
 use crate::membership::member::Member;
 use crate::membership::node_state::NodeState;
-use crate::membership::{peer_client, upgrade};
+use crate::membership::{apply_backlog, peer_client, upgrade};
 
 /// Maximum number of messages queued between a stream's handler and the network.
 const MAX_QUEUED_MESSAGES: usize = 64;
@@ -157,6 +157,7 @@ impl NamenodeService {
             }
             Action::Remove => member.group.remove(request.id, ordered("removal of")).await?,
             Action::TransferLeader => {
+                apply_backlog::check_transfer(&member.group.namenodes(), request.id)?;
                 member.group.transfer_leader(request.id, ordered("transfer of the lead to")).await?
             }
             Action::FinalizeUpgrade => {

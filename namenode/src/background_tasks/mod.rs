@@ -22,6 +22,8 @@ use crate::propose::{Proposer, own};
 const TASK_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay between two steps, so that client commands get through.
 const STEP_DELAY: Duration = Duration::from_millis(20);
+/// The longest delay between two steps while the followers have a backlog of entries to apply.
+const MAX_STEP_DELAY: Duration = Duration::from_secs(10);
 
 /// A task that is done step by step.
 pub trait PeriodicTask: Send + Sync + 'static {
@@ -76,7 +78,7 @@ pub async fn run_task(
         };
         match proposer.propose(own(op)).await.map(|outcome| outcome.result) {
             Ok(Some(result)) => match task.is_completed(&result) {
-                Some(true) => pause = STEP_DELAY,
+                Some(true) => pause = proposer.delay().clamp(STEP_DELAY, MAX_STEP_DELAY),
                 Some(false) => {}
                 None => {
                     tracing::warn!(?result, number, "background task rejected");

@@ -9,6 +9,7 @@ use cairn_metadata::store::StoreError;
 use cairn_ops::health::{failed_directories, is_removed, judge, liveness_name, namenode_failures_tolerated};
 use cairn_ops::http::StatusSource;
 use cairn_ops::metrics::{Labels, MetricsSource, MetricsWriter};
+use cairn_ops::status::apply_backlog_ms;
 use cairn_ops::upgrade::Upgrade;
 use cairn_proto::fs::{self, Cred, Liveness, Query, answer, query};
 
@@ -94,7 +95,13 @@ fn group(member: &Member, page: &mut MetricsWriter<'_>) {
     page.gauge("cairn_raft_leader_known", "Whether it knows a leader", flag(leadership.leader.is_some()));
     let last = member.group.last_log();
     page.gauge("cairn_raft_last_log_index", "Last entry of its log", last as f64);
-    page.gauge("cairn_raft_applied_index", "Last entry its store has", member.group.applied() as f64);
+    let own = member.group.progress();
+    page.gauge("cairn_raft_applied_index", "Last entry its store has", own.applied as f64);
+    page.gauge(
+        "cairn_raft_apply_backlog_seconds",
+        "Time that it needs to apply the committed entries, at its recent pace",
+        own.backlog_ms as f64 / 1e3,
+    );
     if !leadership.leads {
         return;
     }
@@ -111,6 +118,21 @@ fn group(member: &Member, page: &mut MetricsWriter<'_>) {
         "cairn_raft_peer_reachable",
         "Whether the peer responded within the last second",
         peers.iter().map(|peer| (labels(peer), flag(peer.reachable))),
+    );
+    page.gauges(
+        "cairn_raft_peer_applied_index",
+        "Last entry that the peer's store has, as it last reported",
+        peers.iter().filter_map(|peer| Some((labels(peer), peer.progress?.applied as f64))),
+    );
+    page.gauges(
+        "cairn_raft_peer_apply_backlog_seconds",
+        "Time that a reachable peer needs to apply the committed entries",
+        peers.iter().filter_map(|peer| Some((labels(peer), apply_backlog_ms(peer)? as f64 / 1e3))),
+    );
+    page.gauge(
+        "cairn_namenode_change_delay_seconds",
+        "Time for which replies to changes wait, because all followers have a backlog",
+        member.change_delay().as_secs_f64(),
     );
 }
 

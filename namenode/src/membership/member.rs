@@ -38,6 +38,7 @@ use crate::leader::open_files::OpenFiles;
 use crate::leader::sessions::{self, Sessions};
 use crate::leader::users::Users;
 use crate::log::{Log, LogError, LogOptions};
+use crate::membership::apply_backlog;
 use crate::membership::features::{self, RequiredLevel};
 use crate::membership::formation;
 use crate::membership::leader_clock::LeaderClock;
@@ -332,6 +333,11 @@ impl Member {
         Ok(meta.map_or(DEFAULT_REPLICATION, |meta| meta.default_replication))
     }
 
+    /// Returns for how long the reply to a change waits for the sake of the followers.
+    pub fn change_delay(&self) -> Duration {
+        self.proposer.delay().min(self.users.longest_hold())
+    }
+
     /// Adds the data that only the leader has to an answer.
     pub fn complete_answer(&self, answer: &mut Answer) {
         self.replication.complete_answer(answer);
@@ -355,6 +361,7 @@ impl Member {
             self.replication.add_waits_for_tails(&mut status.waits);
             status.term = self.group.leadership().term;
             status.applied = self.group.applied();
+            status.change_delay_ms = self.change_delay().as_millis() as u32;
             status.backups = schedules::summary(self).ok();
             status.certificates = self.group.certificate().map(|_| {
                 let authority = self.view(cairn_metadata::authority::authority).ok().flatten();
@@ -482,7 +489,12 @@ impl LeaderTasks {
             if let Some(term) = leads {
                 wait = LEADER_ROUND;
                 if led.is_none() {
-                    match self.take_over(term).await {
+                    let taken_over = tokio::select! {
+                        biased;
+                        result = self.take_over(term) => result,
+                        never = apply_backlog::hand_over(&self.group) => match never {},
+                    };
+                    match taken_over {
                         Ok(()) => led = Some(term),
                         Err(error) => tracing::debug!(term, %error, "leadership not acquired yet"),
                     }

@@ -1,5 +1,6 @@
 //! A namenode's place in its group: how it forms or joins one, and what it runs as a member and as the leader.
 
+pub mod apply_backlog;
 pub mod bootstrap;
 pub mod features;
 mod formation;

@@ -10,6 +10,7 @@ use cairn_proto::version;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::membership::apply_backlog::Reports;
 use crate::membership::features::RequiredLevel;
 
 /// Contact with the other members; clones share it.
@@ -25,6 +26,8 @@ struct State {
     certificates: Mutex<BTreeMap<u64, Option<CertificateEnds>>>,
     /// The disk in that answer.
     disks: Mutex<BTreeMap<u64, Option<NamenodeDisk>>>,
+    /// The progress in that answer.
+    apply_reports: Reports,
     /// Why the last message to a member failed, by the member's id.
     failures: Mutex<BTreeMap<u64, String>>,
     /// The members that are sent a snapshot, and this one while it installs one.
@@ -45,6 +48,7 @@ impl Contact {
             programs: Mutex::default(),
             certificates: Mutex::default(),
             disks: Mutex::default(),
+            apply_reports: Reports::default(),
             failures: Mutex::default(),
             receivers: Mutex::default(),
             asked: Mutex::default(),
@@ -58,6 +62,7 @@ impl Contact {
         self.0.programs.lock().insert(member, (version::of_node(&answer.version), answer.feature_level));
         self.0.certificates.lock().insert(member, answer.certificate);
         self.0.disks.lock().insert(member, answer.disk);
+        self.0.apply_reports.record(member, answer.progress);
         self.0.required_level.check_member(answer.feature_level)
     }
 
@@ -79,6 +84,11 @@ impl Contact {
     /// Whether the last report of any member, present or former, meets a condition.
     pub fn any_disk(&self, condition: impl Fn(NamenodeDisk) -> bool) -> bool {
         self.0.disks.lock().values().flatten().copied().any(condition)
+    }
+
+    /// Returns what the members have applied.
+    pub fn apply_reports(&self) -> &Reports {
+        &self.0.apply_reports
     }
 
     /// Records whether a message to a member failed.

@@ -236,6 +236,7 @@ impl RaftHandle {
             NamenodeInfo {
                 certificate: if here { self.certificate() } else { self.contact.certificate(id) },
                 disk: if here { self.settings.space.report() } else { self.contact.disk(id) },
+                progress: if here { Some(self.progress_in(&metrics)) } else { self.apply_reports().of(id) },
                 id,
                 address: node.addr.clone(),
                 leader: metrics.current_leader == Some(id),

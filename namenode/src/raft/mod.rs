@@ -19,6 +19,7 @@ mod log_storage;
 mod members;
 mod network;
 pub(crate) mod observer;
+mod progress;
 mod quorum;
 mod retention;
 mod roll_call;

@@ -196,6 +196,7 @@ impl Peer {
         RaftBytes {
             certificate: None,
             disk: None,
+            progress: None,
             cluster_id: self.network.cluster_id.clone(),
             payload: wire::encode(message),
             from: self.network.id,

@@ -182,6 +182,7 @@ impl RaftHandle {
         let message = RaftBytes {
             certificate: None,
             disk: None,
+            progress: None,
             cluster_id: self.cluster_id.clone(),
             payload: backup.encode_to_vec().into(),
             from: self.id,
@@ -206,6 +207,7 @@ impl RaftHandle {
         RaftBytes {
             certificate: self.certificate(),
             disk: self.settings.space.report(),
+            progress: Some(self.progress()),
             cluster_id: self.cluster_id.clone(),
             payload: wire::encode(message),
             from: self.id,

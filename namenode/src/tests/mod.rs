@@ -1,5 +1,6 @@
 //! Whole namenodes on loopback: each in a runtime of its own, so that stopping one takes all its tasks at once.
 
+mod apply_backlog;
 mod catch_up;
 mod cold;
 mod full_disk;

@@ -109,6 +109,11 @@ impl Users {
         Users(Arc::new(Shared { table: Mutex::default(), began: Instant::now(), longest_hold }))
     }
 
+    /// Returns the longest time for which any reply may be held back.
+    pub fn longest_hold(&self) -> Duration {
+        self.0.longest_hold
+    }
+
     /// Adds the client of a stream, with what it says of itself.
     pub fn connect(&self, caller: &PeerIdentity, owner: &str, client: &str, now_ns: i64) -> Meter {
         let certified = match caller.peer() {
