@@ -198,18 +198,19 @@ fn scrub_line(status: &fs::ClusterStatus) -> String {
 }
 
 fn namenodes(status: &fs::ClusterStatus, summary: &Summary) -> String {
+    // New columns go last, since scripts count the words of a row.
     let mut table =
-        Table::new(&[">id", "address", "role", ">log", ">applied", ">backlog", "state", "version"]);
+        Table::new(&[">id", "address", "role", ">log", "state", "version", ">applied", ">backlog"]);
     for (node, shown) in status.namenodes.iter().zip(&summary.namenodes) {
         table.row(vec![
             node.id.to_string(),
             shown.name.clone(),
             shown.role.into(),
             node.matched.to_string(),
-            node.progress.map_or("-".into(), |progress| progress.applied.to_string()),
-            apply_backlog_ms(node).map_or("-".into(), output::span),
             shown.state.clone(),
             namenode_version(node).unwrap_or("-").into(),
+            node.progress.map_or("-".into(), |progress| progress.applied.to_string()),
+            apply_backlog_ms(node).map_or("-".into(), output::span),
         ]);
     }
     table.render(2)
@@ -338,7 +339,7 @@ mod tests {
 
         status.change_delay_ms = 300;
         let text = render(&status).split_whitespace().collect::<Vec<_>>().join(" ");
-        for part in ["0 - - up", "0 40 2.3 s up", "0 40 - unreachable", "changes are slowed by 300 ms each"] {
+        for part in ["up - 40 2.3 s", "unreachable - 40 -", "changes are slowed by 300 ms each"] {
             assert!(text.contains(part), "{part}: {text}");
         }
 

@@ -226,7 +226,7 @@ impl Member {
             proposer.clone(),
             alarm.clone(),
         );
-        let tasks = vec![
+        let mut tasks = vec![
             alarm.spawn("the task that deletes files without names", deleting),
             alarm.spawn("the task that takes over and hands over", leader.watch()),
             alarm.spawn("the task that compares the clocks", comparing),

@@ -1,4 +1,4 @@
-//! The note by which a restart keeps the kernel's cache of the store (`docs/formats/store.md`).
+//! The note by which a restart keeps the kernel's cache of the store (`docs/internals/formats/store.md`).
 //!
 //! After a failed write, the kernel's cache may show data that the disk lacks, and it tells no later process. So a process
 //! drops each group of pages from that cache before its first use, and *trusts* it from then on. If it stops in order
