@@ -22,7 +22,7 @@ pub struct Connection {
     /// Directory with a certificate, which turns on TLS [default: CAIRN_TLS, then the configuration file]
     #[arg(long, value_name = "DIR", help_heading = HEADING)]
     pub tls: Option<PathBuf>,
-    /// Timeout of an operation while the cluster does not respond [default: 60; a mount's calls have none]
+    /// Timeout of an operation while the cluster does not respond [default: 60; status: 10; a mount: none]
     #[arg(long, value_name = "SECONDS", value_parser = seconds, help_heading = HEADING)]
     pub timeout: Option<Duration>,
     /// Log filter for stderr, such as info or cairn_engine=debug [default: RUST_LOG]
