@@ -25,6 +25,7 @@ pub struct Complete {
     /// The shell whose script asks
     shell: Dialect,
     /// Position of the word at the cursor; the program's name is word 0
+    #[arg(value_name = "NUMBER")]
     index: usize,
     /// The words as typed
     #[arg(last = true)]

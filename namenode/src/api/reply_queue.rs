@@ -155,3 +155,40 @@ pub async fn reject_all(replies: &Replies, batch: CallBatch, error: Error) -> Re
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use cairn_host::tls::peer::PeerIdentity;
+    use cairn_proto::ErrorCode;
+    use cairn_proto::control::MutationCall;
+
+    use super::*;
+    use crate::leader::users::Users;
+
+    const DELAY: Duration = Duration::from_millis(300);
+
+    /// Returns until when the reply to a delayed mutation is held back.
+    async fn held_until(is_expired: bool, reply: impl FnOnce(ReplySlot)) -> Option<Instant> {
+        let meter = Users::new(Duration::from_secs(30)).connect(&PeerIdentity::Unchecked, "", "client", 0);
+        let (replies, mut queue) = mpsc::channel(1);
+        let mut slot = ReplySlot { permit: replies.reserve_owned().await.unwrap(), bill: None };
+        let call = Call { kind: Some(call::Kind::Mutation(MutationCall::default())), ..Call::default() };
+
+        slot.bill(&Arc::new(meter), &call, is_expired);
+        slot.delay(DELAY);
+        reply(slot);
+
+        let Some(Outgoing::Reply(_, charge)) = queue.recv().await else { panic!("no reply") };
+        charge.until
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_delay_holds_back_a_reply_but_no_rejection_and_no_news_of_an_expired_session() {
+        let send = |slot: ReplySlot| slot.send(1, reply::Result::Outcome(Default::default()), None);
+        let reject = |slot: ReplySlot| slot.reject(1, ErrorCode::Unavailable.because("no leader"));
+
+        assert_eq!(held_until(false, send).await, Some(Instant::now() + DELAY));
+        assert_eq!(held_until(false, reject).await, None);
+        assert_eq!(held_until(true, send).await, None);
+    }
+}

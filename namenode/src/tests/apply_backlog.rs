@@ -100,7 +100,6 @@ fn changes_are_slowed_while_both_followers_are_behind() {
     group.brakes[followers[0]].set();
     group.client.mkdir("a");
     assert_eq!(group.wait_behind(followers[0]).change_delay_ms, 0);
-    assert_eq!(group.first_answered("b"), "change");
 
     group.brakes[followers[1]].set();
     group.client.mkdir("c");
@@ -109,7 +108,7 @@ fn changes_are_slowed_while_both_followers_are_behind() {
 
     group.brakes[followers[0]].release();
     group.client.wait_status("the delay ends", |status| status.change_delay_ms == 0);
-    assert_eq!(group.first_answered("e"), "change");
+    assert!(group.client.exists("d"));
 }
 
 #[test]

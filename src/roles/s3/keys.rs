@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn a_lifetime_has_a_unit() {
         assert_eq!(lifetime("90m"), Ok(Duration::from_secs(5400)));
-        for text in ["", "30", "0d", "-1d", "1.5h", "1M", "36501d", "18446744073709551615d"] {
+        for text in ["", "30", "0d", "-1d", "1.5s", "1M", "36501d", "18446744073709551615d"] {
             assert!(lifetime(text).is_err(), "{text}");
         }
     }

@@ -1,7 +1,7 @@
 //! Replicas that move to their storage class.
 
 use cairn_metadata::classes::is_off_class;
-use cairn_proto::fs::{CreateSnapshot, RaiseFeatureLevel, SetReplication, Tiering};
+use cairn_proto::fs::{CloseInodes, CreateSnapshot, RaiseFeatureLevel, SetReplication, Tiering};
 use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::storage_class::StorageClass;
 
@@ -144,6 +144,9 @@ async fn data_of_snapshots_leaves_a_full_class_for_files_and_returns_to_ample_ro
         let at = Some(NodeRef { inode: ROOT_INODE, ..NodeRef::default() });
         moving.cluster.run(Op::CreateSnapshot(CreateSnapshot { at, name: "s".into() }));
         moving.cluster.remove(kept);
+        // No task of this leader deletes the files that have lost their names.
+        let inodes = cairn_metadata::unlinked(&*moving.cluster.store.snapshot().unwrap(), 0, 1).unwrap();
+        apply_one(&moving.cluster.store, own(Op::Close(CloseInodes { inodes })));
 
         // Returns the number of replicas on `ssd`, and that of all.
         let Moving { cluster, fakes, .. } = &mut moving;
