@@ -10,17 +10,35 @@ use tokio::time::Instant;
 /// Time after the last failed read for which a datanode is remembered. It may return and fail again unnoticed.
 const TTL: Duration = Duration::from_secs(600);
 
-/// The datanodes, each with the time of the last read that has failed for it.
+/// The datanodes for which reads have failed.
 #[derive(Default)]
-pub(crate) struct GivenUp(Mutex<BTreeMap<u32, Instant>>);
+pub(crate) struct GivenUp(Mutex<BTreeMap<u32, Waits>>);
+
+/// The reads that have failed for one datanode.
+struct Waits {
+    /// Number of those that have waited one after the other.
+    count: u32,
+    /// When the last of these has failed.
+    counted: Instant,
+    /// When any read has last failed.
+    failed: Instant,
+}
 
 impl GivenUp {
     /// Records that a read of these replicas has failed for good, if all their datanodes are dead.
-    pub(crate) fn note(&self, replicas: &[fs::ReplicaInfo]) {
-        if are_dead(replicas) {
-            let mut nodes = self.0.lock();
-            nodes.retain(|_, failed| failed.elapsed() < TTL);
-            nodes.extend(replicas.iter().map(|replica| (replica.node, Instant::now())));
+    pub(crate) fn note(&self, replicas: &[fs::ReplicaInfo], begun: Instant) {
+        if !are_dead(replicas) {
+            return;
+        }
+
+        let (mut nodes, now) = (self.0.lock(), Instant::now());
+        nodes.retain(|_, waits| waits.failed.elapsed() < TTL);
+        for replica in replicas {
+            let waits = nodes.entry(replica.node).or_insert(Waits { count: 0, counted: begun, failed: now });
+            waits.failed = now;
+            if begun >= waits.counted {
+                (waits.count, waits.counted) = (waits.count.saturating_add(1), now);
+            }
         }
     }
 
@@ -29,11 +47,12 @@ impl GivenUp {
         self.0.lock().remove(&node);
     }
 
-    /// Returns whether all these replicas are on dead datanodes that were given up.
-    pub(crate) fn holds(&self, replicas: &[fs::ReplicaInfo]) -> bool {
+    /// Returns whether all these replicas are on dead datanodes for which `least` reads in a row have waited.
+    pub(crate) fn holds(&self, replicas: &[fs::ReplicaInfo], least: u32) -> bool {
         let nodes = self.0.lock();
-        let is_given_up =
-            |replica: &fs::ReplicaInfo| nodes.get(&replica.node).is_some_and(|failed| failed.elapsed() < TTL);
+        let is_given_up = |replica: &fs::ReplicaInfo| {
+            nodes.get(&replica.node).is_some_and(|waits| waits.count >= least && waits.failed.elapsed() < TTL)
+        };
         are_dead(replicas) && replicas.iter().all(is_given_up)
     }
 }
@@ -57,16 +76,30 @@ mod tests {
         let given_up = GivenUp::default();
         let suspect = |node| fs::ReplicaInfo { liveness: fs::Liveness::Suspect.into(), ..dead(node) };
         let computer = fs::ReplicaInfo { stripe: Some(Default::default()), ..dead(2) };
-        given_up.note(&[dead(1), dead(2)]);
-        given_up.note(&[dead(3), suspect(4)]);
+        given_up.note(&[dead(1), dead(2)], Instant::now());
+        given_up.note(&[dead(3), suspect(4)], Instant::now());
 
-        assert!(given_up.holds(&[dead(1), dead(2)]) && given_up.holds(&[dead(2)]));
-        assert!(!given_up.holds(&[dead(1), dead(3)]) && !given_up.holds(&[]));
-        assert!(!given_up.holds(&[suspect(1)]) && !given_up.holds(&[dead(1), computer]));
+        assert!(given_up.holds(&[dead(1), dead(2)], 1) && given_up.holds(&[dead(2)], 1));
+        assert!(!given_up.holds(&[dead(1), dead(3)], 1) && !given_up.holds(&[], 1));
+        assert!(!given_up.holds(&[suspect(1)], 1) && !given_up.holds(&[dead(1), computer], 1));
 
         given_up.forget(1);
-        assert!(!given_up.holds(&[dead(1)]));
+        assert!(!given_up.holds(&[dead(1)], 1));
         tokio::time::advance(TTL).await;
-        assert!(!given_up.holds(&[dead(2)]));
+        assert!(!given_up.holds(&[dead(2)], 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_that_wait_at_the_same_time_count_as_one() {
+        let (given_up, begun) = (GivenUp::default(), Instant::now());
+        tokio::time::advance(Duration::from_secs(60)).await;
+        given_up.note(&[dead(1)], begun);
+        given_up.note(&[dead(1)], begun);
+        assert!(given_up.holds(&[dead(1)], 1) && !given_up.holds(&[dead(1)], 2));
+
+        let repeated = Instant::now();
+        tokio::time::advance(Duration::from_secs(60)).await;
+        given_up.note(&[dead(1)], repeated);
+        assert!(given_up.holds(&[dead(1)], 2));
     }
 }

@@ -35,7 +35,9 @@ impl Inode {
         let mut missing_since = None;
         // An older layout may lack replicas that repair has made since.
         let mut is_layout_new = false;
-        let given_up = &self.client.reader.given_up;
+        let (given_up, begun) = (&self.client.reader.given_up, Instant::now());
+        // A mount's kernel repeats a read that has failed, so its program fails only after two waits.
+        let waits = if reader.window.is_eager() { 2 } else { 1 };
         let mut dead = Vec::new();
         loop {
             let planned = self.plan(offset, length);
@@ -52,7 +54,7 @@ impl Inode {
                     // Chunks are moved and deleted; a new layout has their current places.
                     Err(mut error) => {
                         let setback = if dead.is_empty() { Setback::of(&error) } else { Setback::Fault };
-                        let is_futile = is_layout_new && dead.iter().any(|replicas| given_up.holds(replicas));
+                        let is_futile = is_layout_new && dead.iter().any(|replicas| given_up.holds(replicas, waits));
                         let is_last = is_futile || attempts.give_up_after(setback);
                         if is_futile {
                             error.detail += "; an earlier read has waited for these dead datanodes";
@@ -80,7 +82,7 @@ impl Inode {
             };
             let is_lost = missing_since.is_some_and(|since: Instant| since.elapsed() >= LOST_TIMEOUT);
             if is_lost || is_last {
-                dead.iter().for_each(|replicas| given_up.note(replicas));
+                dead.iter().for_each(|replicas| given_up.note(replicas, begun));
                 return Err(Error { detail: format!("inode {}: {}", self.number(), error.detail), ..error });
             }
             tokio::time::sleep(backoff.pause()).await;

@@ -132,6 +132,11 @@ impl ReadWindow {
         self.state.lock().is_eager = true;
     }
 
+    /// Whether this is the window of a mount's descriptor.
+    pub(super) fn is_eager(&self) -> bool {
+        self.state.lock().is_eager
+    }
+
     /// Records a read of `file`, and reads ahead of it if it is sequential.
     pub(super) fn advance(self: &Arc<ReadWindow>, file: &File, offset: u64, length: u64) {
         let (client, size) = (&file.inode.client, file.inode.state().kept().size);
