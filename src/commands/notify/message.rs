@@ -79,7 +79,7 @@ impl Message {
             host.replace(|letter: char| !letter.is_ascii_alphanumeric() && !".-".contains(letter), "_");
         let mut subject = format!("CairnFS {word} from {host}: {}", observation.health.name());
         let mut codes: Vec<&str> = Vec::new();
-        for open in state.open() {
+        for open in state.open().filter(|open| open.is_current()) {
             if !codes.contains(&open.finding.code.as_str()) {
                 codes.push(&open.finding.code);
             }
