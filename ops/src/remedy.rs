@@ -28,6 +28,8 @@ pub(crate) fn command(status: &fs::ClusterStatus, code: HealthCode) -> String {
         HealthCode::SpaceLow if status.fs.as_ref().is_some_and(is_mostly_snapshots) => {
             fixed("cairn snapshot ls")
         }
+        // The largest files may be in a locked snapshot, and then their removal frees nothing.
+        HealthCode::SpaceLow if status.snapshot_locks.is_some() => None,
         HealthCode::SpaceLow => fixed("cairn du --largest 20 -h /"),
         HealthCode::SessionsBlocking => fixed("cairn sessions"),
         HealthCode::BackupOverdue => fixed("cairn metadata schedule"),
