@@ -1,5 +1,6 @@
 # Debian hosts h1 to h9 under systemd-nspawn, on a bridge without a route out. run.sh reads this file in its own namespaces.
 # A host hN has 10.77.0.N, /disk1 (ext4) and /disk2 (XFS) in its fstab, and the packages in /debs. All share one kernel.
+# Its eth1 is on a second bridge, and down. The servers for SSH and mail are installed, and disabled.
 
 hosts=$work/hosts
 group=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)/cairn-hosts-$$
@@ -11,6 +12,7 @@ set_up_network() {
     mount -t tmpfs none /sys/fs/cgroup
     mount -t cgroup2 none /sys/fs/cgroup
     ip link add br0 up type bridge
+    ip link add br1 up type bridge
 }
 
 # init_of HOST: prints the process id of its systemd.
@@ -53,6 +55,7 @@ make_host() {
     mount -t overlay -o "lowerdir=$image,upperdir=$dir/upper,workdir=$dir/work" none "$root"
     ip netns add "$1"
     ip link add "$1" up master br0 type veth peer name eth0 netns "$1"
+    ip link add "$1-private" up master br1 type veth peer name eth1 netns "$1"
     echo "$1" > "$root/etc/hostname"
     tr -d - < /proc/sys/kernel/random/uuid > "$root/etc/machine-id"
     : > "$root/etc/resolv.conf"
@@ -61,6 +64,7 @@ make_host() {
     echo 'c /dev/fuse 0666 - - - 10:229' > "$root/etc/tmpfiles.d/fuse.conf"
     ln -s /dev/null "$root/etc/systemd/system/console-getty.service"
     ln -s /dev/null "$root/etc/systemd/system/timers.target"
+    rm -f "$root"/etc/systemd/system/multi-user.target.wants/{ssh,exim4}.service "$root"/etc/rc?.d/S*exim4
     for disk in 1:ext4 2:xfs spare:ext4; do
         truncate -s 4G "$work/disk"
         "mkfs.${disk#*:}" -q "$work/disk"
@@ -89,6 +93,7 @@ boot() {
         [ -d "$hosts/$host" ] || make_host "$host"
         mkdir -p "$group/$host"
         ip -n "$host" address flush dev eth0
+        ip -n "$host" address flush dev eth1
         start_host "$host" < /dev/null &> "$hosts/$host/console" &
     done
     for host; do eventually "$host" 'systemctl is-system-running | grep -E "running|degraded"'; done

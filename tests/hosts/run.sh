@@ -1,16 +1,18 @@
 #!/bin/bash
 # run.sh [SCENARIO...]: tests the package on booted Debian hosts; without arguments, all of scenarios/.
 # Needs root, loop devices, debootstrap, xfsprogs and dpkg-dev. What these variables do not name is built below target/hosts/:
-#   CAIRN_HOSTS_IMAGE    a root directory from debootstrap
+#   CAIRN_HOSTS_IMAGE    a root directory from debootstrap, with the `packages` below
 #   CAIRN_DEB            the package of this tree
 #   CAIRN_RELEASED_DEB   the package to upgrade from; else that of each release since 0.2.0, whose build needs cargo-deb
 #                        and the whole history
 set -euo pipefail
 releases="c4d9b22 3ac985c 3906967 77ca5ea"
+packages=systemd,systemd-sysv,systemd-container,dbus,ifupdown,iproute2,fuse3,adduser,procps,nftables
+packages+=,curl,jq,openssh-server,exim4-daemon-light
 here=$(dirname "$(realpath "$0")")
 checkout=$here/../..
 built=$(realpath -m "${CARGO_TARGET_DIR:-$checkout/target}/hosts")
-image=$(realpath -m "${CAIRN_HOSTS_IMAGE:-$built/image}")
+image=$(realpath -m "${CAIRN_HOSTS_IMAGE:-$built/image-$(cksum <<< $packages | cut -d " " -f 1)}")
 
 if [ "${1:-}" = --inside ]; then
     work=$2
@@ -30,8 +32,7 @@ done
 if [ ! -d "$image" ]; then
     rm -rf "$image.new"
     mkdir -p "$image.new"
-    unshare --mount debootstrap --variant=minbase \
-        --include=systemd,systemd-sysv,systemd-container,dbus,ifupdown,iproute2,fuse3,adduser,procps,nftables \
+    unshare --mount debootstrap --variant=minbase --include=$packages \
         "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$image.new" \
         "$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)"
     mv "$image.new" "$image"
