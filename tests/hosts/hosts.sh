@@ -64,7 +64,8 @@ make_host() {
     echo 'c /dev/fuse 0666 - - - 10:229' > "$root/etc/tmpfiles.d/fuse.conf"
     ln -s /dev/null "$root/etc/systemd/system/console-getty.service"
     ln -s /dev/null "$root/etc/systemd/system/timers.target"
-    rm -f "$root"/etc/systemd/system/multi-user.target.wants/{ssh,exim4}.service "$root"/etc/rc?.d/S*exim4
+    rm -f "$root"/etc/systemd/system/multi-user.target.wants/{ssh,exim4}.service
+    chroot "$root" update-rc.d exim4 disable
     for disk in 1:ext4 2:xfs spare:ext4; do
         truncate -s 4G "$work/disk"
         "mkfs.${disk#*:}" -q "$work/disk"

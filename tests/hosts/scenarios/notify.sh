@@ -8,7 +8,7 @@ receiver=$hosts/h7/root/srv
 # start_exim HOST TYPE SETTING...
 start_exim() {
     printf '%s\n' "dc_eximconfig_configtype=$2" dc_minimaldns=true "${@:3}" >> "$hosts/$1/root/etc/exim4/update-exim4.conf.conf"
-    on "$1" 'hostname > /etc/mailname; systemctl -q enable --now exim4'
+    on "$1" 'hostname > /etc/mailname; systemctl -q enable exim4; systemctl start exim4'
 }
 
 start_http_receiver() {
@@ -54,7 +54,7 @@ follow_readme
 on h6 'cp -r /usr/share/doc/cairn/docs /mnt; sync /mnt'
 echo '10.77.0.7 h7' >> "$hosts/h6/root/etc/hosts"
 rm "$hosts/h6/root/etc/systemd/system/timers.target"
-on h7 'useradd you'
+on h7 'useradd --create-home you'
 start_exim h7 internet dc_other_hostnames=example.org dc_local_interfaces=10.77.0.7
 start_exim h6 smarthost dc_smarthost=10.77.0.7
 start_http_receiver
