@@ -42,8 +42,12 @@ step 'a downgrade'
 on h1 "cd; $(block upgrading.md 'sh upgrade.sh cairn_OLD')" > /dev/null
 runs released.deb $all
 
-step 'the upgrade again, and its end'
-on h1 "cd; $(block upgrading.md 'sh upgrade.sh cairn_NEW')" > /dev/null
+step 'the upgrade again, by hand, and its end'
+for host in $all; do
+    install_package new.deb $host
+    eventually h1 'cairn status'
+done
+eventually h1 'cairn status | grep finalize-upgrade'
 on h1 "$(block upgrading.md 'finalize-upgrade')"
 on h1 'cairn status --json | jq -e ".finalize_due == false"; cairn fsck /'
 on h2 'systemctl is-active cairn-s3'
