@@ -3,7 +3,8 @@
 servers='h1 h2 h3 h4 h5'
 # Waits for hosts that power themselves off.
 are_off() { end_hosts 0 "$@"; }
-check_cluster() { on h1 "$(block power.md 'until cairn status')" > /dev/null; }
+# The guide says to repeat a check that comes before the cluster has tidied up.
+check_cluster() { eventually h1 "$(block power.md 'until cairn status')"; }
 
 boot $servers h6
 install_package new.deb $servers h6
