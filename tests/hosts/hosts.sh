@@ -50,7 +50,7 @@ refused() {
 }
 
 make_host() {
-    local dir=$hosts/$1 root=$hosts/$1/root disk
+    local dir=$hosts/$1 root=$hosts/$1/root disk link
     mkdir -p "$dir"/{root,upper,work,raw/{1,2,spare}}
     mount -t overlay -o "lowerdir=$image,upperdir=$dir/upper,workdir=$dir/work" none "$root"
     ip netns add "$1"
@@ -65,7 +65,7 @@ make_host() {
     ln -s /dev/null "$root/etc/systemd/system/console-getty.service"
     ln -s /dev/null "$root/etc/systemd/system/timers.target"
     rm -f "$root"/etc/systemd/system/multi-user.target.wants/{ssh,exim4}.service
-    chroot "$root" update-rc.d exim4 disable
+    for link in "$root"/etc/rc?.d/S01exim4; do mv "$link" "${link%/*}/K01exim4"; done
     for disk in 1:ext4 2:xfs spare:ext4; do
         truncate -s 4G "$work/disk"
         "mkfs.${disk#*:}" -q "$work/disk"
