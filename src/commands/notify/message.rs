@@ -79,7 +79,9 @@ impl Message {
             host.replace(|letter: char| !letter.is_ascii_alphanumeric() && !".-".contains(letter), "_");
         let mut subject = format!("CairnFS {word} from {host}: {}", observation.health.name());
         let mut codes: Vec<&str> = Vec::new();
-        for open in state.open().filter(|open| open.is_current()) {
+        // Without a status, nothing shows that a problem is over.
+        let may_last = |open: &&Tracked| open.is_current() || observation.health == Health::Unreachable;
+        for open in state.open().filter(may_last) {
             if !codes.contains(&open.finding.code.as_str()) {
                 codes.push(&open.finding.code);
             }
