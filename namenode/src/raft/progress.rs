@@ -25,7 +25,9 @@ impl RaftHandle {
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
         // Entries that have yet to arrive delay a takeover, too.
         let committed = index(metrics.local_committed).max(index(metrics.cluster_committed));
-        self.apply_reports().own(Positions { applied: index(metrics.last_applied), committed })
+        // The library counts only when all entries that it has handed over are applied, which can take minutes.
+        let applied = index(metrics.last_applied).max(self.store.demand().applying().saturating_sub(1));
+        self.apply_reports().own(Positions { applied, committed })
     }
 
     /// Starts the transfer of the leadership to a voter. Unlike [`RaftHandle::transfer_leader`], it does not wait until this

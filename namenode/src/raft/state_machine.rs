@@ -52,7 +52,7 @@ impl Drop for StateMachine {
 /// State shared by the state machine and the checkpoint loop.
 #[derive(Debug, Default)]
 pub struct Checkpoints {
-    /// Number of groups of entries applied since the process started.
+    /// Grows at the start and at the end of each group of entries.
     applied: AtomicU64,
 }
 
@@ -85,6 +85,8 @@ impl StateMachine {
         self.checkpoints.applied.fetch_add(1, Ordering::Relaxed);
         // In place: the store gives up the worker if it has to wait.
         let result = apply(&self.store, entries, &self.leases, &self.required_level, self.observer.as_ref());
+        // A checkpoint may have come between two transactions of the group.
+        self.checkpoints.applied.fetch_add(1, Ordering::Relaxed);
         result.map_err(snapshot::other)
     }
 }
@@ -120,9 +122,30 @@ pub async fn checkpoint_loop(
     }
 }
 
-/// Applies `entries` and records the last applied log id, in one transaction. A panic in the metadata code
-/// becomes an error: it must end the process, not only one task.
+/// Applies `entries` and records the last applied log id, in as few transactions as the store allows.
 pub(super) fn apply(
+    store: &RedbStore,
+    entries: &[Entry],
+    leases: &InodeLeases,
+    required_level: &RequiredLevel,
+    observer: Option<&Observer>,
+) -> Result<Vec<Outcomes>, StoreError> {
+    let mut outcomes = Vec::with_capacity(entries.len());
+    while outcomes.len() < entries.len() {
+        outcomes.extend(apply_while_warm(
+            store,
+            &entries[outcomes.len()..],
+            leases,
+            required_level,
+            observer,
+        )?);
+    }
+    Ok(outcomes)
+}
+
+/// Applies the first of `entries` in one transaction, and returns their outcomes. A panic in the metadata code becomes an
+/// error: it must end the process, not only one task.
+fn apply_while_warm(
     store: &RedbStore,
     entries: &[Entry],
     leases: &InodeLeases,
@@ -138,8 +161,12 @@ pub(super) fn apply(
                 if let Some(Observer(observe)) = observer {
                     observe(entry.log_id.index(), txn);
                 }
+                // A long transaction would change more pages than the cache holds, and hide its entries from read-ahead.
+                if store.demand().is_cold() {
+                    break;
+                }
             }
-            match entries.last() {
+            match entries[..outcomes.len()].last() {
                 Some(last) => put(txn, APPLIED, &wire::LogId::from(last.log_id)),
                 None => Ok(()),
             }
@@ -214,7 +241,7 @@ impl RaftStateMachine<Types> for StateMachine {
         while !ended {
             let mut group = Vec::new();
             let mut responders = Vec::new();
-            // A long transaction would change more pages than the cache holds, and hide its entries from read-ahead.
+            // The replies of a cold store do not wait for later entries.
             let most = if self.store.demand().is_cold() { 1 } else { GROUP_ENTRIES };
             while group.len() < most && !ended {
                 match entries.next().await.transpose()? {
@@ -252,7 +279,49 @@ impl RaftStateMachine<Types> for StateMachine {
 
 #[cfg(test)]
 mod tests {
+    use cairn_host::disk::{CachedRead, real};
+    use cairn_proto::fs::{InitializeCluster, OpenSession};
+
     use super::*;
+    use crate::log::Position;
+    use crate::propose::own;
+    use crate::raft::types::{Proposal, log_id};
+    use crate::store::slow_disk::SlowDisk;
+    use crate::tests::mkdir;
+
+    fn entry(index: u64, commands: Vec<Command>) -> Entry {
+        let batch = CommandBatch { time_ns: 1, log_time_ns: None, commands };
+        let payload = EntryPayload::Normal(Proposal(batch.encode_to_vec().into()));
+        Entry { log_id: log_id(Position { term: 1, index }), payload }
+    }
+
+    #[test]
+    fn a_transaction_ends_with_the_first_entry_that_misses() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, leases) = (dir.path().join("s"), InodeLeases::default());
+        let level = RequiredLevel::new(real(), dir.path().into());
+        let make = |seq: u64| Command { session: 1, seq, ..own(mkdir(&format!("{seq:0200}"))) };
+        let last_applied = |store: &RedbStore| {
+            snapshot::describe(&*store.snapshot().unwrap()).unwrap().last_log_id.unwrap().index()
+        };
+
+        let store = RedbStore::open(&path, 1 << 20, real()).unwrap();
+        let form = InitializeCluster { cluster_id: "c".into(), ..InitializeCluster::default() };
+        let begin =
+            [mutation::Op::InitializeCluster(form), mutation::Op::OpenSession(OpenSession::default())];
+        let entries = [entry(1, begin.map(own).into()), entry(2, (1..500).map(make).collect())];
+        apply(&store, &entries, &leases, &level, None).unwrap();
+        store.checkpoint().unwrap();
+        drop(store);
+
+        // Without a cache, since a debug build reads the whole store when it opens it.
+        let store = RedbStore::open(&path, 0, Arc::new(SlowDisk::new(CachedRead::Miss))).unwrap();
+        let entries = [3, 4, 5].map(|index| entry(index, vec![make(500 + index)]));
+        assert_eq!(apply_while_warm(&store, &entries, &leases, &level, None).unwrap().len(), 1);
+        assert_eq!(last_applied(&store), 3);
+        assert_eq!(apply(&store, &entries[1..], &leases, &level, None).unwrap().len(), 2);
+        assert_eq!(last_applied(&store), 5);
+    }
 
     #[tokio::test]
     async fn a_checkpoint_that_does_not_end_raises_the_alarm() {
