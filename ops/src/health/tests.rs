@@ -108,6 +108,8 @@ fn a_full_cluster_names_its_locks_and_does_not_advise_emptying_the_trash() {
     assert_eq!(crate::remedy::command(&status, HealthCode::SpaceLow), "cairn snapshot ls");
 
     status.fs.as_mut().unwrap().live_bytes = 1 << 30;
+    assert_eq!(crate::remedy::command(&status, HealthCode::SpaceLow), "cairn doctor --explain SPACE_LOW");
+    status.snapshot_locks = None;
     assert!(crate::remedy::command(&status, HealthCode::SpaceLow).starts_with("cairn du"));
 }
 
