@@ -18,6 +18,11 @@ const COUNT_TTL: Duration = Duration::from_secs(30);
 /// Time for which a write waits for the first count.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Number of chains that an SSD can take at the speed of one chain's thread.
+const CHAINS_PER_SSD: usize = 4;
+/// Number of chunks for which an SSD needs room to take them: each chain leaves one partly filled, and holds a grant.
+const SSD_ROOM_CHUNKS: u64 = 16;
+
 /// The datanodes of the lanes of one file.
 #[derive(Default)]
 pub(super) struct Spread {
@@ -74,17 +79,34 @@ pub(super) struct DatanodeCount(Mutex<Count>);
 
 #[derive(Default)]
 struct Count {
-    /// The storage classes of the usable disks of each.
-    disks: Vec<Vec<StorageClass>>,
+    /// The usable disks of each.
+    disks: Vec<Vec<Disk>>,
     asked: Option<Instant>,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Disk {
+    class: StorageClass,
+    /// Number of chunks for which it has room.
+    room: u64,
+}
+
 impl DatanodeCount {
-    /// Returns the number of chains that need to share no disk of their storage class, between 1 and `most`.
+    /// Returns the number of chains that the disks of their storage class can serve at once, between 1 and `most`.
     pub(super) fn chains(&self, key: LaneKey, most: usize) -> usize {
-        let wanted = key.classes().of_rest();
-        let fits = |class: &&StorageClass| wanted.is_none() || **class == wanted;
-        let disks = Vec::from_iter(self.0.lock().disks.iter().map(|disks| disks.iter().filter(fits).count()));
+        let (classes, count) = (key.classes(), self.0.lock());
+        let fits = |disk: &&Disk| classes.of_rest().is_none() || disk.class == classes.of_rest();
+
+        // One hard disk in a chain would seek between the chunks of all chains.
+        let is_first = |disk: &Disk| !disk.class.is_none() && disk.class == classes.of_first();
+        let may_be_used = |disk: &&Disk| fits(disk) || is_first(disk);
+        let has_only_ssds =
+            count.disks.iter().flatten().filter(may_be_used).all(|disk| disk.class == StorageClass::SSD);
+        let chains_on =
+            |disk: &Disk| if has_only_ssds && disk.room >= SSD_ROOM_CHUNKS { CHAINS_PER_SSD } else { 1 };
+
+        let disks =
+            Vec::from_iter(count.disks.iter().map(|disks| disks.iter().filter(fits).map(chains_on).sum()));
         separate_chains(&disks, key.replication() as usize, most)
     }
 
@@ -110,7 +132,7 @@ impl DatanodeCount {
     }
 }
 
-async fn count_disks(allocator: &dyn ChunkAllocator, run_bytes: u64) -> Result<Vec<Vec<StorageClass>>> {
+async fn count_disks(allocator: &dyn ChunkAllocator, run_bytes: u64) -> Result<Vec<Vec<Disk>>> {
     let chunk_size = allocator.chunk_size().await?;
     // With chunks that small, the backlog of a single lane is on its way through many chains.
     if chunk_size <= 2 * run_bytes {
@@ -119,7 +141,7 @@ async fn count_disks(allocator: &dyn ChunkAllocator, run_bytes: u64) -> Result<V
     Ok(allocator.datanodes().await?.iter().map(|datanode| usable_disks(datanode, chunk_size)).collect())
 }
 
-fn usable_disks(datanode: &DatanodeInfo, chunk_size: u64) -> Vec<StorageClass> {
+fn usable_disks(datanode: &DatanodeInfo, chunk_size: u64) -> Vec<Disk> {
     if !takes_chunks(datanode, chunk_size) {
         return Vec::new();
     }
@@ -127,9 +149,12 @@ fn usable_disks(datanode: &DatanodeInfo, chunk_size: u64) -> Vec<StorageClass> {
     let is_draining = |path: &str| datanode.draining.iter().any(|dir| dir.path == path);
     let usable =
         datanode.disks.iter().filter(|disk| disk.available >= chunk_size && !is_draining(&disk.path));
-    let classes = Vec::from_iter(usable.map(|disk| StorageClass::from_number(disk.storage_class)));
+    let disks = Vec::from_iter(usable.map(|disk| Disk {
+        class: StorageClass::from_number(disk.storage_class),
+        room: disk.available / chunk_size,
+    }));
     // Version 0.1.0 reports no disks.
-    if classes.is_empty() { vec![StorageClass::NONE] } else { classes }
+    if disks.is_empty() { vec![Disk { class: StorageClass::NONE, room: 1 }] } else { disks }
 }
 
 fn separate_chains(disks: &[usize], replication: usize, most: usize) -> usize {
@@ -145,6 +170,9 @@ mod tests {
 
     use super::*;
 
+    const SSD: StorageClass = StorageClass::SSD;
+    const HDD: StorageClass = StorageClass::HDD;
+
     #[test]
     fn chains_are_counted_by_disks_on_different_datanodes() {
         for (disks, chains) in
@@ -154,13 +182,28 @@ mod tests {
         }
     }
 
+    /// Returns the chains of a policy on three datanodes, each with disks of these classes and this room.
+    fn chains(policy: &str, classes: &[StorageClass], room: u64) -> usize {
+        let count = DatanodeCount::default();
+        count.0.lock().disks = vec![classes.iter().map(|&class| Disk { class, room }).collect(); 3];
+        let tiering = policy.parse::<crate::Policy>().unwrap().tiering();
+        count.chains(LaneKey { protection: 3, tiering }, 8)
+    }
+
     #[test]
     fn only_disks_of_the_policys_class_count() {
-        let count = DatanodeCount::default();
-        count.0.lock().disks = vec![vec![StorageClass::SSD, StorageClass::HDD, StorageClass::HDD]; 3];
-        for (policy, chains) in [("3x", 3), ("3x@hdd", 2), ("3x@ssd", 1), ("3x@nvme", 1)] {
-            let tiering = policy.parse::<crate::Policy>().unwrap().tiering();
-            assert_eq!(count.chains(LaneKey { protection: 3, tiering }, 8), chains, "{policy}");
+        for (policy, expected) in [("3x", 3), ("3x@hdd", 2), ("3x@ssd", 1), ("3x@nvme", 1)] {
+            assert_eq!(chains(policy, &[SSD, HDD, HDD], 1), expected, "{policy}");
+        }
+    }
+
+    #[test]
+    fn an_ssd_with_room_takes_four_chains_unless_the_policy_can_use_another_disk() {
+        assert_eq!(chains("3x", &[SSD], 16), 4);
+        assert_eq!(chains("3x", &[SSD], 15), 1);
+        assert_eq!(chains("3x", &[SSD, StorageClass::NONE], 16), 2);
+        for (policy, expected) in [("3x", 2), ("3x@ssd", 4), ("3x@ssd+hdd", 1), ("3x@hdd+ssd", 1)] {
+            assert_eq!(chains(policy, &[SSD, HDD], 16), expected, "{policy}");
         }
     }
 
