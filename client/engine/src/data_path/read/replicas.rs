@@ -1,7 +1,6 @@
 //! Reading a range of a chunk from any replica that has it.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -24,6 +23,7 @@ use tokio::time::Instant;
 use super::congestion::CongestionWindow;
 use super::given_up::GivenUp;
 use super::hedge::Hedge;
+use super::lot::Lot;
 use super::{Pool, ShortCircuitReader};
 use crate::connection::channel::Channel;
 use crate::types::metrics::Counters;
@@ -126,6 +126,7 @@ pub(crate) struct Reader {
     window: CongestionWindow,
     reported: Mutex<BTreeSet<(u64, u32)>>,
     hedge: Mutex<Hedge>,
+    lot: Mutex<Lot>,
     pub(crate) given_up: GivenUp,
     counters: std::sync::Arc<Counters>,
 }
@@ -141,6 +142,7 @@ impl Reader {
         Reader {
             pool,
             local,
+            lot: Mutex::new(Lot::of_host(&host)),
             host,
             channel,
             slots: Semaphore::new(MAX_READS),
@@ -170,50 +172,23 @@ impl Reader {
         replicas: &[fs::ReplicaInfo],
         committed: bool,
     ) -> Result<Bytes> {
-        self.read_seeded(span, replicas, committed, rand::random()).await
-    }
-
-    /// As [`Reader::read`], for committed bytes. All reads of a chunk with one `seed` prefer the same replica, so that a single
-    /// disk reads sequentially for them.
-    pub(crate) async fn read_in_stream(
-        &self,
-        span: ChunkSpan,
-        replicas: &[fs::ReplicaInfo],
-        seed: u64,
-    ) -> Result<Bytes> {
-        self.read_seeded(span, replicas, true, seed).await
-    }
-
-    /// Returns the datanode that [`Reader::read_in_stream`] would ask first, with its round trip, unless it has to compute the
-    /// bytes.
-    pub(crate) fn stream_source(
-        &self,
-        chunk: u64,
-        replicas: &[fs::ReplicaInfo],
-        seed: u64,
-    ) -> Option<(u32, Duration)> {
-        let first = self.in_order(chunk, replicas, seed).into_iter().next()?;
-        first.stripe.is_none().then(|| (first.node, self.pool.round_trip(&first.address)))
-    }
-
-    async fn read_seeded(
-        &self,
-        span: ChunkSpan,
-        replicas: &[fs::ReplicaInfo],
-        committed: bool,
-        seed: u64,
-    ) -> Result<Bytes> {
         let (timer, begun) = (SpanTimer::begin(), Instant::now());
         let read = timer
             .request
             .scope(async {
                 let _slot = self.slots.acquire().await;
                 let _admission = self.window.admit(span.length).await;
-                self.read_any(span, replicas, committed, seed).await
+                self.read_any(span, replicas, committed).await
             })
             .await;
         timer.done("read_chunk", begun.elapsed(), read.is_err());
         read
+    }
+
+    /// Returns the datanode that [`Reader::read`] would ask first, with its round trip, unless it has to compute the bytes.
+    pub(crate) fn first_source(&self, chunk: u64, replicas: &[fs::ReplicaInfo]) -> Option<(u32, Duration)> {
+        let first = self.in_order(chunk, replicas).into_iter().next()?;
+        first.stripe.is_none().then(|| (first.node, self.pool.round_trip(&first.address)))
     }
 
     fn read_any<'a>(
@@ -221,15 +196,14 @@ impl Reader {
         span: ChunkSpan,
         replicas: &'a [fs::ReplicaInfo],
         committed: bool,
-        seed: u64,
     ) -> BoxFuture<'a, Result<Bytes>> {
         async move {
-            let failed = match self.race(span, replicas, committed, seed).await {
+            let failed = match self.race(span, replicas, committed).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(failed) => failed,
             };
             if failed.in_parts && span.crosses_blocks() {
-                return self.read_blocks(span, replicas, committed, seed).await;
+                return self.read_blocks(span, replicas, committed).await;
             }
             Err(failed.into_error(span.chunk, replicas.len()))
         }
@@ -243,9 +217,8 @@ impl Reader {
         span: ChunkSpan,
         replicas: &[fs::ReplicaInfo],
         committed: bool,
-        seed: u64,
     ) -> Result<Bytes, ReadFailures> {
-        let mut others = VecDeque::from(self.in_order(span.chunk, replicas, seed));
+        let mut others = VecDeque::from(self.in_order(span.chunk, replicas));
         let mut reads = FuturesUnordered::new();
         let mut failed = ReadFailures::default();
         let mut hedged = false;
@@ -365,7 +338,11 @@ impl Reader {
                 self.window.grow(span.length);
                 return (replica, begun.elapsed(), Ok(bytes));
             }
-            let read = self.pool.read(replica, span, &arrival).await;
+            let head_reader = self.lot.lock().head_reader(replica);
+            let read = self.pool.read(replica, span, head_reader, &arrival).await;
+            if replica.is_recent_head && read.as_ref().is_ok_and(|received| !received.may_stay) {
+                self.lot.lock().leave(replica.node, Instant::now());
+            }
 
             // A read without any answer has not used the link, and makes room for reads from other datanodes.
             let transfer = arrival.get().map(Instant::elapsed).unwrap_or_default();
@@ -377,7 +354,7 @@ impl Reader {
             if read.is_ok() {
                 self.hedge().learn_rate(span.length, transfer);
             }
-            (replica, begun.elapsed(), read)
+            (replica, begun.elapsed(), read.map(|received| received.bytes))
         };
         ReplicaRead { replica, first_byte, read: read.boxed() }
     }
@@ -392,7 +369,6 @@ impl Reader {
         span: ChunkSpan,
         replicas: &[fs::ReplicaInfo],
         committed: bool,
-        seed: u64,
     ) -> Result<Bytes> {
         let mut whole = BytesMut::with_capacity(span.length as usize);
         let end = span.offset + span.length;
@@ -400,21 +376,16 @@ impl Reader {
         while at < end {
             let next = ((at / BLOCK_SIZE as u64 + 1) * BLOCK_SIZE as u64).min(end);
             let block = ChunkSpan { chunk: span.chunk, offset: at, length: next - at };
-            whole.extend_from_slice(&self.read_any(block, replicas, committed, seed).await?);
+            whole.extend_from_slice(&self.read_any(block, replicas, committed).await?);
             at = next;
         }
         Ok(whole.freeze())
     }
 
-    /// Orders replicas: the preferred storage class (see [`super::sources`]), this host, other live ones as the seed has it,
+    /// Orders replicas: the preferred storage class (see [`super::sources`]), this host, other live ones by [`Lot`],
     /// datanodes that compute the bytes, then those that may be gone or were slow.
-    fn in_order<'a>(
-        &self,
-        chunk: u64,
-        replicas: &'a [fs::ReplicaInfo],
-        seed: u64,
-    ) -> Vec<&'a fs::ReplicaInfo> {
-        let (now, hedge) = (Instant::now(), self.hedge());
+    fn in_order<'a>(&self, chunk: u64, replicas: &'a [fs::ReplicaInfo]) -> Vec<&'a fs::ReplicaInfo> {
+        let (now, hedge, lot) = (Instant::now(), self.hedge(), self.lot.lock());
         let mut ranked: Vec<_> = replicas
             .iter()
             .map(|replica| {
@@ -429,9 +400,7 @@ impl Reader {
                 let far = self.host.is_empty() || replica.host != self.host;
                 // To compute the bytes, a datanode reads several others.
                 let is_computed = replica.stripe.is_some();
-                let mut lot = DefaultHasher::new();
-                (seed, chunk, replica.node).hash(&mut lot);
-                ((doubtful, is_computed, !is_preferred, far, lot.finish()), replica)
+                ((doubtful, is_computed, !is_preferred, far, lot.rank(chunk, replica, now)), replica)
             })
             .collect();
         ranked.sort_by_key(|(rank, _)| *rank);

@@ -54,7 +54,8 @@ impl Inode {
                     // Chunks are moved and deleted; a new layout has their current places.
                     Err(mut error) => {
                         let setback = if dead.is_empty() { Setback::of(&error) } else { Setback::Fault };
-                        let is_futile = is_layout_new && dead.iter().any(|replicas| given_up.holds(replicas, waits));
+                        let is_futile =
+                            is_layout_new && dead.iter().any(|replicas| given_up.holds(replicas, waits));
                         let is_last = is_futile || attempts.give_up_after(setback);
                         if is_futile {
                             error.detail += "; an earlier read has waited for these dead datanodes";
