@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import itertools
+import json
 import os
 import signal
 import socket
@@ -16,6 +17,7 @@ from typing import NamedTuple
 
 SERVER = "10.77.0.1"
 SERVER_NETWORK = "10.77.0.0/24"
+LINKED_NETWORK = "10.77.2.0/24"
 MTU = 9000
 CLONE_NEWNET = 0x40000000
 
@@ -78,7 +80,7 @@ class Host:
 
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
-        """Sockets that this thread creates meanwhile belong to the host."""
+        """Sockets that this thread creates meanwhile, and the settings in /proc/sys/net, belong to the host."""
         libc = ctypes.CDLL(None, use_errno=True)
         with open("/proc/thread-self/ns/net", "rb") as home, self.path.open("rb") as there:
             if libc.setns(there.fileno(), CLONE_NEWNET):
@@ -181,13 +183,27 @@ class Route:
         return statistics.median(times) * 1e3
 
 
-def limited_host(stack: ExitStack, hub: Host, number: int, mbit_per_s: int) -> tuple[Host, str]:
-    """A new host and its address, behind a link to `hub` that carries so much in each direction."""
+def linked_host(stack: ExitStack, hub: Host, number: int, mbit_per_s: int | None) -> tuple[Host, str]:
+    """A new host and its address, behind a link to `hub` that carries so much in each direction; `None` is no limit.
+
+    It reaches the hub's other linked hosts through the hub.
+    """
     host, device, address = Host(stack), f"link{number}", f"10.77.2.{number + 1}"
     hub.run("ip", "link", "add", device, "type", "veth", "peer", "name", device, "netns", host.name)
     for end, own, other in ((hub, SERVER, address), (host, address, SERVER)):
         end.run("ip", "address", "add", own, "dev", device)
         end.run("ip", "link", "set", device, "mtu", MTU, "up")
         end.run("ip", "route", "add", other, "dev", device, "congctl", "cubic")
-        end.run("tc", "qdisc", "add", "dev", device, "root", "tbf", "rate", f"{mbit_per_s}mbit", "burst", "256k", "limit", "16m")
+        if mbit_per_s:
+            limit = ("tbf", "rate", f"{mbit_per_s}mbit", "burst", "256k", "limit", "16m")
+            end.run("tc", "qdisc", "add", "dev", device, "root", *limit)
+    host.run("ip", "route", "add", LINKED_NETWORK, "via", SERVER, "congctl", "cubic")
+    with hub.entered():
+        Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
     return host, address
+
+
+def sent_bytes(host: Host) -> int:
+    """What a linked host has sent over its link."""
+    devices = json.loads(host.run("ip", "-json", "-statistics", "link", "show", "type", "veth"))
+    return sum(device["stats64"]["tx"]["bytes"] for device in devices)

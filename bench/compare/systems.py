@@ -99,9 +99,12 @@ class Cairn(System):
         super().__init__(stack, name, base)
         self.program, self.has_tls = program, has_tls
         self._datanodes: list[tuple[Host, str]] = []
+        # The names under which the datanodes and mounts of these hosts appear. Other mounts have that of this machine.
+        self.host_names: dict[Host, str] = {}
         # Neither the user's configuration nor the user's cluster has a say.
         (base / "cairn.toml").touch()
-        self.cairn: list[Word] = ["env", "-i", f"PATH={os.environ['PATH']}", f"CAIRN_CONFIG={base}/cairn.toml", program]
+        self._environment = ["env", "-i", f"PATH={os.environ['PATH']}", f"CAIRN_CONFIG={base}/cairn.toml"]
+        self.cairn: list[Word] = [*self._environment, program]
         self._bare = list(self.cairn)
         self.cairn += ["--namenodes", self.NAMENODES]
 
@@ -122,7 +125,7 @@ class Cairn(System):
             options: list[Word] = ["--listen", address, "--peers", self.NAMENODES, "--replication", replicas]
             self.spawn(f"nn{number}", *self._node_command("namenode", f"nn{number}", SERVER), *options)
         for number, (host, address) in enumerate(datanodes):
-            options = ["--listen", f"{address}:{7501 + number}", "--host", f"dn{number}"]
+            options = ["--listen", f"{address}:{7501 + number}", "--host", self.host_names.get(host, f"dn{number}")]
             host.spawn(self.base / f"dn{number}.log", *self._node_command("datanode", f"dn{number}", address), *options)
         wait_for(f"the datanodes of {self.name}", lambda: self._live_datanodes() == len(datanodes))
 
@@ -142,7 +145,9 @@ class Cairn(System):
     def mount_command(self, client: Host, point: Path) -> list[Word]:
         # A network namespace does not hide the datanodes' Unix sockets.
         is_local = all(host is client for host, _ in self._datanodes)
-        return [*self.cairn, "mount", point, *([] if is_local else ["-o", "noshortcircuit"])]
+        name = [f"CAIRN_HOST={self.host_names[client]}"] if client in self.host_names else []
+        arguments = self.cairn[len(self._environment) :]
+        return [*self._environment, *name, *arguments, "mount", point, *([] if is_local else ["-o", "noshortcircuit"])]
 
     def set_quota(self, name: str) -> None:
         self.host.run(*self.cairn, "quota", "set", "--bytes", QUOTA_BYTES, "--inodes", QUOTA_INODES, f"/{name}")

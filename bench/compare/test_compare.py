@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
+from links import Transfer, split, table
 from network import Route, Traffic, build_relay, server_host
 from tables import Figure, Results, Sample, report
 from workloads import in_parallel, percentile
@@ -75,3 +76,26 @@ class Tables(unittest.TestCase):
     def test_a_percentile_is_the_smallest_value_that_so_many_do_not_exceed(self) -> None:
         self.assertEqual([percentile(range(200, 0, -1), percent) for percent in (50, 99)], [100, 198])
         self.assertEqual(percentile([7], 99), 7)
+
+
+class Links(unittest.TestCase):
+    def test_the_parts_of_the_readers_cover_the_file_once(self) -> None:
+        for mib in (3, 8, 100):
+            parts = split(mib, 8)
+            self.assertEqual([number for part in parts for number in part], list(range(mib)))
+            self.assertEqual({len(part) for part in parts} - {mib // 8 + 1}, {mib // 8})
+
+    def test_rates_are_medians_in_links_with_the_ratio_of_the_last_build(self) -> None:
+        rates = {"old": [100, 300, 900], "new": [150, 1, 160]}
+        rounds = {
+            name: [{"write": Transfer(50), "read": Transfer(rate, rate / 1000)} for rate in found]
+            for name, found in rates.items()
+        }
+        self.assertEqual(
+            table("file", 839, rounds).splitlines()[2:],
+            [
+                "| write | 0.50 (50 MiB/s) | 0.50 (50 MiB/s) | 1.00× |",
+                "| read | 3.00 (300 MiB/s) | 1.50 (150 MiB/s) | 0.50× |",
+                "| the same, share of the busiest datanode | 0.30 | 0.15 |  |",
+            ],
+        )

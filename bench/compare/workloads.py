@@ -141,9 +141,14 @@ def write_large(path: Path, mib: int) -> None:
 
 
 def read_large(path: Path, mib: int, deadline: float = float("inf"), *, is_aged: bool = False) -> int:
+    return read_part(path, range(mib), deadline, is_aged=is_aged)
+
+
+def read_part(path: Path, mibs: range, deadline: float = float("inf"), *, is_aged: bool = False) -> int:
     buffer, done = bytearray(MIB), 0
     with path.open("rb") as file:
-        for number in until(deadline, range(mib)):
+        file.seek(mibs.start * MIB)
+        for number in until(deadline, mibs):
             # Comparing all bytes would be measured, too.
             if file.readinto(buffer) != MIB or not (is_aged or buffer[-64:] == content(number, MIB)[-64:]):
                 raise BenchError(f"{path} is wrong in MiB {number}")
