@@ -94,7 +94,8 @@ def arguments() -> argparse.Namespace:
         ]
     )
     add = parser.add_argument
-    add("--peers", type=names, default="MooseFS,GlusterFS,CephFS,SeaweedFS", help="(%(default)s), and `local` for the disk")
+    peers = ",".join(name for name in PEERS if name != "local")
+    add("--peers", type=names, default=peers, help="(%(default)s), and `local` for the disk")
     add("--no-tls", action="store_true", help="leave out the column of the last build with TLS")
     add("--ms", type=distances, default="0,0.2,1,10", help="round trips to add; 0 is loopback (%(default)s)")
     add("--rows", type=names, default=",".join(ROWS), help="(%(default)s)")

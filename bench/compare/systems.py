@@ -1,6 +1,7 @@
 """The file systems that are compared: how each is started with three copies of its data, and how it is mounted.
 
-Settings that decide speed or durability stay at their defaults; docs/performance.md says what those promise.
+Settings that decide speed or durability stay at their defaults, except in `MooseFS-sync`; docs/performance.md says what
+those promise.
 """
 
 import contextlib
@@ -155,13 +156,15 @@ class Cairn(System):
 
 class MooseFs(System):
     programs = ("mfsmaster", "mfschunkserver", "mfsmount")
+    master_setting = chunk_server_setting = ""
 
     def version(self) -> str:
         return run("mfsmaster", "-v").split()[1]
 
     def start(self) -> None:
         script = Path(__file__).with_name("moosefs.sh")
-        run("env", f"BASE={self.base}", f"NETNS={self.host.name}", script, "start")
+        settings = [f"MASTER_EXTRA={self.master_setting}", f"CS_EXTRA={self.chunk_server_setting}"]
+        run("env", f"BASE={self.base}", f"NETNS={self.host.name}", *settings, script, "start")
         with self.mounted(self.host) as root:
             self.host.run("mfssetgoal", 3, root)
             self.host.run("mfssettrashtime", 0, root)
@@ -171,6 +174,13 @@ class MooseFs(System):
 
     def set_quota(self, name: str) -> None:
         self.host.run("mfssetquota", "-L", QUOTA_BYTES, "-I", QUOTA_INODES, self.mount_point / name)
+
+
+class SyncingMooseFs(MooseFs):
+    """Syncs its change log and its chunks, which the defaults leave in memory."""
+
+    master_setting = "CHANGELOG_SAVE_MODE = 2"
+    chunk_server_setting = "HDD_FSYNC_BEFORE_CLOSE = 1"
 
 
 class GlusterFs(System):
@@ -330,6 +340,7 @@ class LocalDisk(System):
 
 PEERS: dict[str, type[System]] = {
     "MooseFS": MooseFs,
+    "MooseFS-sync": SyncingMooseFs,
     "GlusterFS": GlusterFs,
     "CephFS": CephFs,
     "SeaweedFS": SeaweedFs,
