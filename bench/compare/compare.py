@@ -105,6 +105,7 @@ def arguments() -> argparse.Namespace:
     add("--overwrites", type=positive, default=200_000, help="(%(default)s)")
     add("--files", type=positive, default=2000, help="(%(default)s)")
     add("--loader-files", type=positive, default=20_000, help="(%(default)s)")
+    add("--existing-files", type=positive, default=3000, help="(%(default)s)")
     add("--fsbench", type=shlex.split, default="", metavar="OPTIONS", help="for fsbench.py, as in --fsbench='--only seq3'")
     add("--keep-caches", action="store_true", help="do not empty this machine's page cache before each mount")
     add("--go", type=Path, metavar="FILE", help="prepare, then wait until FILE exists; a build may appear meanwhile")
@@ -123,7 +124,7 @@ def arguments() -> argparse.Namespace:
     if args.tls_name:
         # Not last: the peers run without encryption, and the last build is compared with them.
         args.cairn.insert(-1, (args.tls_name, args.cairn[-1][1]))
-    args.sizes = Sizes(args.mib, args.overwrites, args.files, args.loader_files, args.seconds)
+    args.sizes = Sizes(args.mib, args.overwrites, args.files, args.loader_files, args.existing_files, args.seconds)
     return args
 
 

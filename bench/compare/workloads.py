@@ -27,6 +27,8 @@ READS_AT_ONCE = 64
 WORKERS = 8
 WORK_BETWEEN_FILES_S = 0.02
 FILES_PER_DIRECTORY = 100
+# The number of the first file that the row `populated` finds, above those that it creates.
+FIRST_EXISTING = 9_000_000
 PROJECT_GROUP = 4242
 # Random, since some systems compress.
 NOISE = memoryview(random.Random(1).randbytes(9 * MIB))
@@ -40,6 +42,7 @@ class Sizes:
     overwrites: int
     files: int
     loader_files: int
+    existing_files: int
     seconds: float
 
     @property
@@ -469,6 +472,20 @@ def shared(turn: Turn) -> None:
         check_listings(views, files)
 
 
+def populated(turn: Turn) -> None:
+    """two mounts create, rename and delete files in one directory that starts with --existing-files files"""
+    directory, existing = turn.root / "populated", turn.sizes.existing_files
+    with turn.system.mounted(turn.route.client, "mnt2") as other:
+        views = [directory, other / directory.name]
+        check_listings(views, existing)
+        left = change_names(turn, f"two mounts among {existing:,} files: ", views)
+        check_listings(views, existing + left)
+    # The next round starts with the same files.
+    for name in os.listdir(directory):
+        if int(name.removesuffix("~")) < FIRST_EXISTING:
+            (directory / name).unlink()
+
+
 def crowd(turn: Turn) -> None:
     """eight mounts create files of 4 KiB in one directory, each with 20 ms of work between its files"""
     directory = turn.new_directory("crowd")
@@ -595,6 +612,7 @@ ROWS: dict[str, Callable[[Turn], None]] = {
     "fsync": fsync,
     "create": create,
     "shared": shared,
+    "populated": populated,
     "crowd": crowd,
     "nodelegate": nodelegate,
     "user": one_user,
@@ -619,6 +637,9 @@ def prepare(system: System, rows: list[str], sizes: Sizes) -> None:
         if "ls" in rows:
             (root / "ls").mkdir()
             create_small(root / "ls", range(sizes.listed_files))
+        if "populated" in rows:
+            (root / "populated").mkdir()
+            create_small(root / "populated", range(FIRST_EXISTING, FIRST_EXISTING + sizes.existing_files))
         for row, files in (("tree", sizes.files), ("loader", sizes.loader_files)):
             if row in rows:
                 make_tree(root / row, files)
