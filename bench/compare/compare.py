@@ -24,10 +24,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
+from cpu import busy_s
 from network import BenchError, Route, build_relay, kill, run, wait_for
 from systems import PEERS, Cairn, LocalDisk, System
 from tables import Figure, Results, Sample, report
-from workloads import ROWS, Sizes, Turn, busy_s, prepare
+from workloads import ROWS, Sizes, Turn, prepare
 
 HERE = Path(__file__).resolve().parent
 FAILURES = (BenchError, OSError, subprocess.TimeoutExpired)

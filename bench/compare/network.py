@@ -147,6 +147,10 @@ class Route:
             # Linux's usual algorithm, whatever this machine has as its default.
             host.run("ip", "route", "add", behind, "dev", device, "congctl", "cubic")
 
+    def processes(self) -> set[int]:
+        """Those of the servers and of the client. The relay is on neither host."""
+        return self.servers.processes() | self.client.processes()
+
     def traffic(self) -> Traffic | None:
         if not (self.relay and self.relay.stdin and self.relay.stdout):
             return None

@@ -8,16 +8,18 @@ from collections.abc import Callable, Iterable
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from cpu import Role
+
 
 @dataclass
 class Figure:
-    """`value` is a rate, unless it `is_time`. The costs are for each unit of the rate: a file, a MiB."""
+    """`value` is a rate, unless it `is_time`. The costs are for each unit of the rate: a file, a MiB. CPU time is by role."""
 
     title: str
     value: float
     is_time: bool = False
     seconds: float | None = None
-    cpu_ms: float | None = None
+    cpu_ms: dict[str, float] = field(default_factory=dict)
     round_trips: float | None = None
     packets: float | None = None
 
@@ -81,6 +83,16 @@ def medians(samples: list[Sample], title: str, part: Callable[[Figure], float | 
     return {system: sum(found) if title.endswith("stale") else statistics.median(found) for system, found in values.items()}
 
 
+def cpu_cells(samples: list[Sample], title: str) -> dict[str, str]:
+    """For each system, the median CPU time of all its processes, and in brackets that of each role."""
+
+    def of(*roles: Role) -> dict[str, float]:
+        return medians(samples, title, lambda figure: sum(figure.cpu_ms[role] for role in roles) if figure.cpu_ms else None)
+
+    parts = [of(role) for role in Role]
+    return {name: f"{number(total)} ({'; '.join(number(part[name]) for part in parts)})" for name, total in of(*Role).items()}
+
+
 def tables_of_distance(results: Results, samples: list[Sample]) -> list[str]:
     systems = [name for name in (*results.builds, *results.peers) if any(sample.system == name for sample in samples)]
     titles = {figure.title: figure.is_time for sample in samples for figure in sample.figures}
@@ -98,15 +110,16 @@ def tables_of_distance(results: Results, samples: list[Sample]) -> list[str]:
         if trips:
             cells = [f"{number(trips[system])} ({number(packets[system])})" if system in trips else "" for system in systems]
             counts.append([title.removesuffix("/s"), *cells])
-        if cpu_ms := medians(samples, title, lambda figure: figure.cpu_ms):
-            cpu.append([title.removesuffix("/s"), *(number(cpu_ms.get(system)) for system in systems)])
+        if cpu_ms := cpu_cells(samples, title):
+            cpu.append([title.removesuffix("/s"), *(cpu_ms.get(system, "") for system in systems)])
     measured = [sample.round_trip_ms for sample in samples]
     parts = [
         f"### {samples[0].distance_ms:g} ms" if samples[0].distance_ms else "### Loopback",
         f"Measured round trip: {number(statistics.median(measured))} ms ({number(min(measured))} to {number(max(measured))}).",
         markdown(["workload", *systems, *rivals], speeds),
     ]
-    for head, rows in (("round trips (and packets of the client) for each", counts), ("ms of CPU time for each", cpu)):
+    cpu_head = f"ms of CPU time ({'; '.join(Role)}) for each"
+    for head, rows in (("round trips (and packets of the client) for each", counts), (cpu_head, cpu)):
         if rows:
             parts.append(markdown([head, *systems], rows))
     return parts

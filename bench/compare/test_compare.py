@@ -1,6 +1,8 @@
 """What a wrong table would rest on: the relay's counts, and the arithmetic."""
 
 import os
+import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -9,6 +11,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
+from cpu import Meter, Role, role_of
 from links import Transfer, split, table
 from network import Route, Traffic, build_relay, server_host
 from tables import Figure, Results, Sample, report
@@ -46,6 +49,47 @@ class Relay(unittest.TestCase):
                 self.assertEqual(client.recv(1), b"!")
         self.assertEqual(self.round_trips(), 3)
 
+    def test_the_relay_is_no_process_of_a_system(self) -> None:
+        self.assertEqual(self.route.processes(), set())
+
+
+class CpuTime(unittest.TestCase):
+    def test_a_command_tells_the_role(self) -> None:
+        commands = {
+            Role.MOUNTS: [
+                "/opt/cairn\0--namenodes\0a:1\0mount\0/d/mnt\0",
+                "mfsmount (mounted on: /d/mnt)",
+                "glusterfs --volfile-id=compare /d/mnt",
+                "ceph-fuse -f /d/mnt",
+                "weed -logtostderr mount",
+            ],
+            Role.DATA: ["cairn datanode", "mfschunkserver start", "/usr/sbin/glusterfsd -s a", "ceph-osd -f", "weed volume"],
+            Role.METADATA: ["cairn namenode --dir /mount", "mfsmaster start", "glusterd", "ceph-mds -f", "weed filer", ""],
+        }
+        for role, examples in commands.items():
+            self.assertEqual([role_of(command) for command in examples], [role] * len(examples))
+
+    def server(self, word: str) -> subprocess.Popen[bytes]:
+        """A process that answers each line, and has answered one."""
+        command = [sys.executable, "-uc", "import sys\nfor line in sys.stdin: print()", word]
+        server = self.enterContext(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0))
+        self.ask(server)
+        return server
+
+    def ask(self, server: subprocess.Popen[bytes]) -> None:
+        assert server.stdin and server.stdout
+        server.stdin.write(b"\n")
+        server.stdout.readline()
+
+    def test_only_the_named_processes_count_and_one_may_end(self) -> None:
+        named, other, ending = map(self.server, ("datanode", "mount", "namenode"))
+        meter = Meter([named.pid, ending.pid])
+        # The kernel updates the clock of a process when that leaves its core.
+        for server in (named, other) * 100:
+            self.ask(server)
+        ending.communicate()
+        self.assertEqual({role for role, seconds in meter.seconds().items() if seconds}, {Role.PROGRAM, Role.DATA})
+
 
 class Workloads(unittest.TestCase):
     def test_no_mount_goes_on_alone(self) -> None:
@@ -72,6 +116,13 @@ class Tables(unittest.TestCase):
         lines = report(Results(["old", "new"], ["slow", "fast", "local"], samples=samples)).splitlines()
         self.assertIn("| rate | 2.00 | 8.00 | 3.00 | 4.00 | 50.0 | 4.00× | 2.00× |", lines)
         self.assertIn("| time | 2.00 | 8.00 | 3.00 | 4.00 | 50.0 | 0.25× | 0.38× |", lines)
+
+    def test_cpu_time_is_the_median_of_the_sums_and_of_each_role(self) -> None:
+        rounds = [(1, 2, 3, 4), (9, 1, 1, 1), (2, 3, 2, 30)]
+        figures = [Figure("work, files/s", 1, cpu_ms=dict(zip(Role, times, strict=True))) for times in rounds]
+        samples = [Sample("new", 0, 0.1, [figure, Figure("latency", 1)]) for figure in figures]
+        lines = report(Results(["new"], [], samples=samples)).splitlines()
+        self.assertEqual(lines[-1], "| work, files | 12.0 (2.00; 2.00; 2.00; 4.00) |")
 
     def test_a_percentile_is_the_smallest_value_that_so_many_do_not_exceed(self) -> None:
         self.assertEqual([percentile(range(200, 0, -1), percent) for percent in (50, 99)], [100, 198])

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TypeVar
 
+from cpu import Meter
 from network import BenchError, Route, run, wait_for
 from systems import MOUNT_NAMES, USER, Cairn, System
 from tables import Figure
@@ -77,21 +78,16 @@ class Turn:
     @contextlib.contextmanager
     def rate(self, title: str, unit: str) -> Iterator[Count]:
         """Records how many of `unit` the body does in a second, and what each costs."""
-        count, before, cpu_s, start = Count(), self.route.traffic(), busy_s(), time.perf_counter()
+        meter = Meter(self.route.processes())
+        count, before, start = Count(), self.route.traffic(), time.perf_counter()
         yield count
-        seconds, cpu_s, after = time.perf_counter() - start, busy_s() - cpu_s, self.route.traffic()
-        figure = Figure(f"{title}, {unit}/s", count.done / seconds, seconds=seconds, cpu_ms=cpu_s * 1e3 / count.done)
+        seconds, cpu_s, after = time.perf_counter() - start, meter.seconds(), self.route.traffic()
+        cpu_ms = {role.value: used * 1e3 / count.done for role, used in cpu_s.items()}
+        figure = Figure(f"{title}, {unit}/s", count.done / seconds, seconds=seconds, cpu_ms=cpu_ms)
         if before and after:
             figure.round_trips = (after.round_trips - before.round_trips) / count.done
             figure.packets = (after.packets - before.packets) / count.done
         self.figures.append(figure)
-
-
-def busy_s() -> float:
-    """The CPU time of the whole machine."""
-    with open("/proc/stat") as file:
-        user, nice, system, _idle, _waiting, interrupts, soft_interrupts = map(int, file.readline().split()[1:8])
-    return (user + nice + system + interrupts + soft_interrupts) / os.sysconf("SC_CLK_TCK")
 
 
 def disk_writes() -> int:
