@@ -69,6 +69,7 @@ def common_parser(description: str | None) -> argparse.ArgumentParser:
     add("--cairn", type=build, action="append", metavar="NAME=PATH", help="a build; of several, the last one gets the ratios")
     add("--rounds", type=positive, default=3, help="(%(default)s)")
     add("--dir", type=Path, default=Path(tempfile.gettempdir()), help="where the systems keep their data (%(default)s)")
+    add("--class", dest="storage_class", metavar="NAME", help="of CairnFS's disks, such as ssd (what the kernel reports)")
     return parser
 
 
@@ -173,7 +174,7 @@ class Comparison:
     def set_up(self, stack: ExitStack, directory: Path) -> None:
         args, relay = self.args, build_relay(directory)
         systems: list[System] = [
-            Cairn(stack, name, directory / f"cairn{number}", program, has_tls=name == args.tls_name)
+            Cairn(stack, name, directory / f"cairn{number}", program, args.storage_class, has_tls=name == args.tls_name)
             for number, (name, program) in enumerate(args.cairn)
         ]
         systems += [PEERS[name](stack, name, directory / name) for name in dict.fromkeys(args.peers)]

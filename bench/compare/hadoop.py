@@ -117,13 +117,14 @@ class Hdfs:
         self.host.spawn(self.base / f"{name}.log", *self._command(name, main, own))
 
 
-def start_cairn(host: Host, base: Path, program: Path, *, has_failover: bool) -> str:
+def start_cairn(host: Host, base: Path, program: Path, storage_class: str | None, *, has_failover: bool) -> str:
     """Returns the URI of the gateway."""
     # With a home of its own, the cluster does not become the user's current one.
     base.mkdir()
     cairn: list[Word] = ["env", "-i", f"PATH={os.environ['PATH']}", f"HOME={base}", program]
     sizes: list[Word] = ["--namenodes", 3 if has_failover else 1, "--datanodes", DATANODES]
-    output = host.run(*cairn, "cluster", "up", "--dir", base / "cluster", *sizes, "--no-s3", "--trash", "off")
+    classes = ["--classes", storage_class] if storage_class else []
+    output = host.run(*cairn, "cluster", "up", "--dir", base / "cluster", *sizes, *classes, "--no-s3", "--trash", "off")
     if not (uri := re.search(r"\bhdfs://[\d.]+:\d+", output)):
         raise BenchError(f"`cairn cluster up` names no HDFS gateway: {output}")
     return uri[0]
@@ -150,7 +151,8 @@ def main() -> int:
                 else:
                     for number, (name, program) in enumerate(args.cairn):
                         base = directory / f"{setup}{number}"
-                        uris[f"{setup} ({name})"] = start_cairn(host, base, program, has_failover=has_failover)
+                        uri = start_cairn(host, base, program, args.storage_class, has_failover=has_failover)
+                        uris[f"{setup} ({name})"] = uri
                 log(f"{setup} is ready")
         except FAILURES as error:
             log(f"FAILED: starting {setup}: {error}")

@@ -156,7 +156,8 @@ def main() -> None:
     rounds: dict[str, list[dict[str, Transfer]]] = {name: [] for name, _ in args.cairn}
     with workspace(args.dir) as (stack, directory):
         for number, (name, program) in enumerate(args.cairn):
-            runs[name] = RUNS[args.run](stack, Cairn(stack, name, directory / f"cairn{number}", program), args)
+            system = Cairn(stack, name, directory / f"cairn{number}", program, args.storage_class)
+            runs[name] = RUNS[args.run](stack, system, args)
         for number in range(args.rounds):
             # What a cluster still does after its turn falls on another one in each round.
             for name in runs if number % 2 == 0 else reversed(runs):

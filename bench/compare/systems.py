@@ -96,9 +96,12 @@ class System(ABC):
 class Cairn(System):
     NAMENODES = ",".join(f"{SERVER}:{7401 + number}" for number in range(3))
 
-    def __init__(self, stack: ExitStack, name: str, base: Path, program: Path, *, has_tls: bool = False) -> None:
+    def __init__(
+        self, stack: ExitStack, name: str, base: Path, program: Path, storage_class: str | None, *, has_tls: bool = False
+    ) -> None:
         super().__init__(stack, name, base)
         self.program, self.has_tls = program, has_tls
+        self._class_options = ["--class", storage_class] if storage_class else []
         self._datanodes: list[tuple[Host, str]] = []
         # The names under which the datanodes and mounts of these hosts appear. Other mounts have that of this machine.
         self.host_names: dict[Host, str] = {}
@@ -126,7 +129,13 @@ class Cairn(System):
             options: list[Word] = ["--listen", address, "--peers", self.NAMENODES, "--replication", replicas]
             self.spawn(f"nn{number}", *self._node_command("namenode", f"nn{number}", SERVER), *options)
         for number, (host, address) in enumerate(datanodes):
-            options = ["--listen", f"{address}:{7501 + number}", "--host", self.host_names.get(host, f"dn{number}")]
+            options = [
+                "--listen",
+                f"{address}:{7501 + number}",
+                "--host",
+                self.host_names.get(host, f"dn{number}"),
+                *self._class_options,
+            ]
             host.spawn(self.base / f"dn{number}.log", *self._node_command("datanode", f"dn{number}", address), *options)
         wait_for(f"the datanodes of {self.name}", lambda: self._live_datanodes() == len(datanodes))
 
