@@ -20,6 +20,8 @@ from compare import FAILURES, HERE, common_parser, log, names, parse, workspace
 from network import BenchError, Host, Word, wait_for
 
 SETUPS = ("hdfs-ha", "hdfs-single", "cairn-ha", "cairn-single")
+# The large file is last, because HDFS leaves the disk busy.
+ROWS = ("names", "log", "large")
 DATANODES = 3
 JOURNAL_NODES = 3
 NAMENODE = "server.namenode.NameNode"
@@ -135,10 +137,13 @@ def main() -> int:
     parser.set_defaults(rounds=5)
     parser.add_argument("--class-path", required=True, help="the output of `hadoop classpath`")
     parser.add_argument("--setups", type=names, default=",".join(SETUPS), help="(%(default)s)")
+    parser.add_argument("--rows", type=names, default=",".join(ROWS), help="groups of rows, in this order (%(default)s)")
     parser.add_argument("--quick", action="store_true", help="rounds of 0.2 seconds instead of one")
     args = parse(parser)
     if not args.setups or set(args.setups) - set(SETUPS):
         parser.error(f"choose setups from {', '.join(SETUPS)}")
+    if not args.rows or set(args.rows) - set(ROWS):
+        parser.error(f"choose rows from {', '.join(ROWS)}")
 
     with workspace(args.dir) as (stack, directory):
         host = Host(stack)
@@ -162,7 +167,8 @@ def main() -> int:
 
         print("columns:", ", ".join(uris), flush=True)
         java = java_command(directory / "client", args.class_path, {})
-        bench = [f"-Drounds={args.rounds}", str(HERE.parent / "hdfs/Bench.java"), *(["--quick"] if args.quick else [])]
+        properties = [f"-Drounds={args.rounds}", f"-Drows={','.join(args.rows)}"]
+        bench = [*properties, str(HERE.parent / "hdfs/Bench.java"), *(["--quick"] if args.quick else [])]
         return subprocess.call(["nsenter", f"--net={host.path}", *map(str, java), *bench, *uris.values()])
 
 

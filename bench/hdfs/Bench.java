@@ -26,6 +26,8 @@ public class Bench {
     private static final int CONNECTIONS = 8;
     /** The median leaves out the first rounds, in which Java compiles. */
     private static final int ROUNDS = Integer.getInteger("rounds", 5);
+    /** Groups of rows. The large file is last, because HDFS leaves the disk busy. */
+    private static final String[] GROUPS = System.getProperty("rows", "names,log,large").split(",");
     /** Threads that make the files which a row expects. */
     private static final int PREPARERS = 64;
 
@@ -63,10 +65,16 @@ public class Bench {
             SYSTEMS.add(connections);
         }
         try {
-            for (int clients : new int[] {64, 8, 1}) names(clients);
-            log(400);
-            // Last, because HDFS leaves the disk busy.
-            large(256);
+            for (String group : GROUPS) {
+                switch (group) {
+                    case "names" -> {
+                        for (int clients : new int[] {64, 8, 1}) names(clients);
+                    }
+                    case "log" -> log(400);
+                    case "large" -> large(256);
+                    default -> throw new IllegalArgumentException("unknown rows: " + group);
+                }
+            }
         } finally {
             for (FileSystem[] system : SYSTEMS) system[0].delete(TOP, true);
         }
