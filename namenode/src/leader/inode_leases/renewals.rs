@@ -77,6 +77,7 @@ pub(super) struct Subscription {
 /// Hashes that wait for their renewal. In a busy directory, a change overtakes most renewals that take as long as hashing.
 #[derive(Debug)]
 struct UnsentHashes {
+    directory: u64,
     /// As [`EndedLease::invalidation`]. They were read after it, so the names that have changed since complete them.
     invalidation: u64,
     hashes: Vec<u32>,
@@ -168,7 +169,10 @@ impl Table {
 
     fn take_hashes(&mut self, session: u64, renewal: &LeaseRenewal) -> Option<Vec<u32>> {
         let unsent = &mut self.sessions.get_mut(&session)?.subscription.as_mut()?.unsent_hashes;
-        let taken = unsent.take_if(|it| renewal.coverage == Some(Coverage::ChangedSince(it.invalidation)))?;
+        let directory = renewal.attr?.inode;
+        let taken = unsent.take_if(|it| {
+            it.directory == directory && renewal.coverage == Some(Coverage::ChangedSince(it.invalidation))
+        })?;
         Some(taken.hashes)
     }
 
@@ -246,8 +250,11 @@ impl LeaseStream {
             && let Some(entry) = subscription.tracked.get_mut(&lease.inode)
         {
             entry.hashing.tried_at = entry.hashing.changes;
-            subscription.unsent_hashes =
-                hashes.map(|hashes| UnsentHashes { invalidation: lease.invalidation, hashes });
+            subscription.unsent_hashes = hashes.map(|hashes| UnsentHashes {
+                directory: lease.inode,
+                invalidation: lease.invalidation,
+                hashes,
+            });
         }
     }
 
