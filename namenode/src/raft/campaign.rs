@@ -147,7 +147,7 @@ mod tests {
                     return true;
                 }
             }
-            if ms % 50 == 0 && heartbeats.iter().any(|sent| sent.contains(ms)) {
+            if ms.is_multiple_of(50) && heartbeats.iter().any(|sent| sent.contains(ms)) {
                 heard = Some(at(*ms));
             }
             false
