@@ -37,13 +37,14 @@ pub(super) struct Spread {
 pub(super) struct Member {
     spread: Arc<Spread>,
     index: usize,
+    prefers_host: bool,
 }
 
 impl Spread {
-    /// Adds a lane, with the first datanode of the chunk that it has open.
-    pub(super) fn join(self: &Arc<Spread>, index: usize, head: Option<u32>) -> Member {
+    /// Adds a lane, with the first datanode of the chunk that it has open. The first `local_lanes` prefer the client's machine.
+    pub(super) fn join(self: &Arc<Spread>, index: usize, head: Option<u32>, local_lanes: usize) -> Member {
         self.heads.lock().extend(head.map(|head| (index, head)));
-        Member { spread: Arc::clone(self), index }
+        Member { spread: Arc::clone(self), index, prefers_host: index < local_lanes }
     }
 
     /// Returns the first datanodes of all lanes but `except`.
@@ -60,7 +61,7 @@ impl Member {
         mut request: ChunkRequest,
     ) -> Result<Allocated> {
         let _in_turn = self.spread.allocating.lock().await;
-        request.prefers_host = self.index == 0;
+        request.prefers_host = self.prefers_host;
         // The leader puts exclusions before racks, storage classes and the number of replicas, so other chains are left to its
         // random choice. If all datanodes are excluded it takes any, also one that has failed.
         if request.replication == 1 && request.classes.is_any() && request.exclude.is_empty() {
@@ -91,23 +92,32 @@ struct Disk {
     room: u64,
 }
 
+impl Disk {
+    fn fits(&self, key: LaneKey) -> bool {
+        let wanted = key.classes().of_rest();
+        wanted.is_none() || self.class == wanted
+    }
+}
+
 impl DatanodeCount {
     /// Returns the number of chains that the disks of their storage class can serve at once, between 1 and `most`.
     pub(super) fn chains(&self, key: LaneKey, most: usize) -> usize {
-        let (classes, count) = (key.classes(), self.0.lock());
-        let fits = |disk: &&Disk| classes.of_rest().is_none() || disk.class == classes.of_rest();
+        let per_disk = self.chains_per_disk(key);
+        let chains_on = |disk: &Disk| if disk.room >= SSD_ROOM_CHUNKS { per_disk } else { 1 };
+        let chains_of = |disks: &Vec<Disk>| disks.iter().filter(|disk| disk.fits(key)).map(chains_on).sum();
 
-        // One hard disk in a chain would seek between the chunks of all chains.
-        let is_first = |disk: &Disk| !disk.class.is_none() && disk.class == classes.of_first();
-        let may_be_used = |disk: &&Disk| fits(disk) || is_first(disk);
-        let has_only_ssds =
-            count.disks.iter().flatten().filter(may_be_used).all(|disk| disk.class == StorageClass::SSD);
-        let chains_on =
-            |disk: &Disk| if has_only_ssds && disk.room >= SSD_ROOM_CHUNKS { CHAINS_PER_SSD } else { 1 };
-
-        let disks =
-            Vec::from_iter(count.disks.iter().map(|disks| disks.iter().filter(fits).map(chains_on).sum()));
+        let disks = Vec::from_iter(self.0.lock().disks.iter().map(chains_of));
         separate_chains(&disks, key.replication() as usize, most)
+    }
+
+    /// Returns the number of chains that one disk with ample room can take. One hard disk in a chain would seek between all.
+    pub(super) fn chains_per_disk(&self, key: LaneKey) -> usize {
+        let first = key.classes().of_first();
+        let may_be_used = |disk: &&Disk| disk.fits(key) || (!first.is_none() && disk.class == first);
+
+        let count = self.0.lock();
+        let mut usable = count.disks.iter().flatten().filter(may_be_used);
+        if usable.all(|disk| disk.class == StorageClass::SSD) { CHAINS_PER_SSD } else { 1 }
     }
 
     /// Asks the leader if the count is old. Waits only for the first answer: until then, a writer would fill all its
@@ -204,6 +214,18 @@ mod tests {
         assert_eq!(chains("3x", &[SSD, StorageClass::NONE], 16), 2);
         for (policy, expected) in [("3x", 2), ("3x@ssd", 4), ("3x@ssd+hdd", 1), ("3x@hdd+ssd", 1)] {
             assert_eq!(chains(policy, &[SSD, HDD], 16), expected, "{policy}");
+        }
+    }
+
+    #[test]
+    fn as_many_lanes_prefer_the_writers_machine_as_one_disk_takes() {
+        for (class, expected) in [(SSD, 4), (HDD, 1)] {
+            let (count, spread) = (DatanodeCount::default(), Arc::<Spread>::default());
+            count.0.lock().disks = vec![vec![Disk { class, room: 16 }]; 8];
+            let local_lanes = count.chains_per_disk(LaneKey { protection: 3, tiering: Default::default() });
+
+            let local = (0..8).filter(|index| spread.join(*index, None, local_lanes).prefers_host);
+            assert!(local.eq(0..expected), "{class}");
         }
     }
 
