@@ -11,25 +11,34 @@ use tokio::time::Instant;
 /// Time for which the heads on a datanode are not preferred after it has sent this reader away.
 const ABSENCE: Duration = Duration::from_secs(5);
 
+/// Time for which a datanode's permission to stay holds without another answer.
+const WELCOME: Duration = Duration::from_secs(1);
+
+/// What a datanode has last answered to a read of a head, and until when that holds.
+#[derive(Debug, Clone, Copy)]
+struct Verdict {
+    may_stay: bool,
+    until: Instant,
+}
+
 /// The choices of one machine.
 #[derive(Debug)]
 pub(super) struct Lot {
     /// The same in all programs of a machine, and never 0.
     machine: u64,
-    /// Until when the heads on a datanode are not preferred.
-    left: BTreeMap<u32, Instant>,
+    verdicts: BTreeMap<u32, Verdict>,
 }
 
 impl Lot {
     /// A client without a host name counts as a machine of its own.
     pub(super) fn of_host(host: &str) -> Lot {
         let machine = if host.is_empty() { rand::random() } else { hash(host) };
-        Lot { machine: machine.max(1), left: BTreeMap::new() }
+        Lot { machine: machine.max(1), verdicts: BTreeMap::new() }
     }
 
     /// Returns the rank of a replica; the lowest one is read.
     pub(super) fn rank(&self, chunk: u64, replica: &ReplicaInfo, now: Instant) -> u64 {
-        let is_left = self.left.get(&replica.node).is_some_and(|until| now < *until);
+        let is_left = self.verdict(replica.node, now).is_some_and(|verdict| !verdict.may_stay);
         if replica.is_recent_head && !is_left { 0 } else { hash((self.machine, chunk, replica.node)) }
     }
 
@@ -38,9 +47,25 @@ impl Lot {
         if replica.is_recent_head { self.machine } else { 0 }
     }
 
-    /// Records that a head has answered without `Data::may_stay`, as one of version 0.5.0 always does.
+    /// Whether a replica is a recent head whose datanode has not said lately if this reader may stay.
+    pub(super) fn is_untried(&self, replica: &ReplicaInfo, now: Instant) -> bool {
+        replica.is_recent_head && self.verdict(replica.node, now).is_none()
+    }
+
+    /// Records that a head has answered with `Data::may_stay`. That does not end an absence.
+    pub(super) fn stay(&mut self, node: u32, now: Instant) {
+        if self.verdict(node, now).is_none_or(|verdict| verdict.may_stay) {
+            self.verdicts.insert(node, Verdict { may_stay: true, until: now + WELCOME });
+        }
+    }
+
+    /// Records that a head has answered without it, as one of version 0.5.0 always does.
     pub(super) fn leave(&mut self, node: u32, now: Instant) {
-        self.left.insert(node, now + ABSENCE);
+        self.verdicts.insert(node, Verdict { may_stay: false, until: now + ABSENCE });
+    }
+
+    fn verdict(&self, node: u32, now: Instant) -> Option<&Verdict> {
+        self.verdicts.get(&node).filter(|verdict| now < verdict.until)
     }
 }
 
@@ -81,5 +106,20 @@ mod tests {
         assert_eq!(choices(&lot, 2, now), choices(&lot, 0, now));
         assert_eq!(choices(&lot, 3, now), [3; 100]);
         assert_eq!(choices(&lot, 2, now + ABSENCE), [2; 100]);
+    }
+
+    #[test]
+    fn a_head_is_untried_unless_it_has_answered_lately() {
+        let (mut lot, now) = (Lot::of_host("a"), Instant::now());
+        let head = ReplicaInfo { node: 2, is_recent_head: true, ..ReplicaInfo::default() };
+        assert!(lot.is_untried(&head, now) && !lot.is_untried(&ReplicaInfo::default(), now));
+
+        lot.stay(2, now);
+        assert!(!lot.is_untried(&head, now) && lot.is_untried(&head, now + WELCOME));
+
+        lot.leave(2, now);
+        lot.stay(2, now);
+        assert_ne!(lot.rank(7, &head, now), 0);
+        assert!(!lot.is_untried(&head, now + WELCOME) && lot.is_untried(&head, now + ABSENCE));
     }
 }

@@ -38,6 +38,8 @@ const SLOW_TRANSFER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum number of reported replicas remembered; all are forgotten when there are more.
 const MAX_REPORTED: usize = 1024;
+/// Length from which a read first tries a head with one byte.
+const MIN_TRIED_BYTES: u64 = 512 << 10;
 
 /// A range of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,6 +180,7 @@ impl Reader {
             .scope(async {
                 let _slot = self.slots.acquire().await;
                 let _admission = self.window.admit(span.length).await;
+                self.try_head(span, replicas).await;
                 self.read_any(span, replicas, committed).await
             })
             .await;
@@ -189,6 +192,46 @@ impl Reader {
     pub(crate) fn first_source(&self, chunk: u64, replicas: &[fs::ReplicaInfo]) -> Option<(u32, Duration)> {
         let first = self.in_order(chunk, replicas).into_iter().next()?;
         first.stripe.is_none().then(|| (first.node, self.pool.round_trip(&first.address)))
+    }
+
+    /// Asks a head whether this reader may stay, before a large read. Otherwise many readers that begin together would each
+    /// request a whole window from it before its first answer.
+    async fn try_head(&self, span: ChunkSpan, replicas: &[fs::ReplicaInfo]) {
+        let is_untried = |replica: &fs::ReplicaInfo| self.lot.lock().is_untried(replica, Instant::now());
+        if span.length < MIN_TRIED_BYTES || replicas.len() < 2 || !replicas.iter().any(is_untried) {
+            return;
+        }
+        let first = self.in_order(span.chunk, replicas)[0];
+        if !is_untried(first) || first.host == self.host {
+            return;
+        }
+
+        // After any failure, the read itself finds and reports the cause.
+        let patience =
+            self.hedge().delay() + self.hedge_margin(first) + self.pool.first_byte_time(&first.address);
+        let byte = ChunkSpan { length: 1, ..span };
+        let first_byte = OnceLock::new();
+        let tried = Box::pin(self.read_from_datanode(first, byte, &first_byte));
+        if tokio::time::timeout(patience, tried).await.is_err() {
+            self.lot.lock().leave(first.node, Instant::now());
+        }
+    }
+
+    async fn read_from_datanode(
+        &self,
+        replica: &fs::ReplicaInfo,
+        span: ChunkSpan,
+        first_byte: &OnceLock<Instant>,
+    ) -> Result<Bytes> {
+        let head_reader = self.lot.lock().head_reader(replica);
+        let received = self.pool.read(replica, span, head_reader, first_byte).await?;
+
+        if received.may_stay {
+            self.lot.lock().stay(replica.node, Instant::now());
+        } else if replica.is_recent_head {
+            self.lot.lock().leave(replica.node, Instant::now());
+        }
+        Ok(received.bytes)
     }
 
     fn read_any<'a>(
@@ -338,11 +381,7 @@ impl Reader {
                 self.window.grow(span.length);
                 return (replica, begun.elapsed(), Ok(bytes));
             }
-            let head_reader = self.lot.lock().head_reader(replica);
-            let read = self.pool.read(replica, span, head_reader, &arrival).await;
-            if replica.is_recent_head && read.as_ref().is_ok_and(|received| !received.may_stay) {
-                self.lot.lock().leave(replica.node, Instant::now());
-            }
+            let read = self.read_from_datanode(replica, span, &arrival).await;
 
             // A read without any answer has not used the link, and makes room for reads from other datanodes.
             let transfer = arrival.get().map(Instant::elapsed).unwrap_or_default();
@@ -354,7 +393,7 @@ impl Reader {
             if read.is_ok() {
                 self.hedge().learn_rate(span.length, transfer);
             }
-            (replica, begun.elapsed(), read.map(|received| received.bytes))
+            (replica, begun.elapsed(), read)
         };
         ReplicaRead { replica, first_byte, read: read.boxed() }
     }
