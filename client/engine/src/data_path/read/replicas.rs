@@ -209,9 +209,15 @@ impl Reader {
         // After any failure, the read itself finds and reports the cause.
         let patience =
             self.hedge().delay() + self.hedge_margin(first) + self.pool.first_byte_time(&first.address);
-        let byte = ChunkSpan { length: 1, ..span };
-        let first_byte = OnceLock::new();
-        let tried = Box::pin(self.read_from_datanode(first, byte, &first_byte));
+        let tried = Box::pin(async {
+            // A short-circuit read shares no link.
+            if let Some(local) = &self.local
+                && local.has_file(&self.pool, first, span).await
+            {
+                return;
+            }
+            let _ = self.read_from_datanode(first, ChunkSpan { length: 1, ..span }, &OnceLock::new()).await;
+        });
         if tokio::time::timeout(patience, tried).await.is_err() {
             self.lot.lock().leave(first.node, Instant::now());
         }
