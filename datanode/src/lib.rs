@@ -19,7 +19,6 @@ mod downlink;
 mod drain;
 pub mod erasure;
 mod gather;
-mod head_readers;
 mod http_status;
 mod inventory;
 pub mod limits;

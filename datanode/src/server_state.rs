@@ -8,12 +8,10 @@ use std::sync::{Arc, OnceLock};
 use cairn_host::connection_limit::ConnectionLimiter;
 use cairn_proto::Error;
 use cairn_proto::data::Response;
-use parking_lot::Mutex;
 
 use crate::chain_heartbeat::Heartbeats;
 use crate::connection::turns::Turns;
 use crate::connection_limit::Connection;
-use crate::head_readers::HeadReaders;
 use crate::limits::ConnectionLimits;
 use crate::metrics::Metrics;
 use crate::peer_pool::PeerPool;
@@ -35,7 +33,6 @@ pub struct ServerState {
     /// Connections to other datanodes, for reads of chunks that are computed from their stripes.
     pub peers: PeerPool,
     pub(crate) turns: Turns,
-    pub(crate) head_readers: Mutex<HeadReaders>,
     node: Arc<AtomicU32>,
     short_circuit_socket: OnceLock<String>,
 }
@@ -52,7 +49,6 @@ impl ServerState {
             settings,
             counters: Arc::default(),
             turns: Turns::default(),
-            head_readers: Mutex::default(),
             node: Arc::default(),
             short_circuit_socket: OnceLock::new(),
         })

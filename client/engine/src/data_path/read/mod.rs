@@ -4,7 +4,6 @@ mod congestion;
 mod given_up;
 mod hedge;
 mod layout;
-mod lot;
 mod pool;
 mod replicas;
 mod short_circuit;

@@ -43,16 +43,9 @@ pub(crate) struct Pool {
     round_trips: Mutex<BTreeMap<String, Duration>>,
 }
 
-/// Result of a read.
-pub(crate) struct Received {
-    pub(crate) bytes: Bytes,
-    /// As in the last `Data` frame.
-    pub(crate) may_stay: bool,
-}
-
 /// Result of a request.
 enum Answer {
-    Bytes(Received),
+    Bytes(Bytes),
     Stat(StatReplicaReply),
     List(ListReplicasReply),
 }
@@ -99,9 +92,8 @@ impl Pool {
         &self,
         replica: &fs::ReplicaInfo,
         span: ChunkSpan,
-        head_reader: u64,
         first_byte: &OnceLock<Instant>,
-    ) -> Result<Received> {
+    ) -> Result<Bytes> {
         let ChunkSpan { chunk, offset, length } = span;
         let capability = replica.capability.clone();
         let read = Read {
@@ -111,10 +103,9 @@ impl Pool {
             capability,
             stripe: replica.stripe.clone(),
             accepts_heartbeats: replica.stripe.is_some(),
-            head_reader,
         };
         match self.ask_timed(&replica.address, &request::Kind::Read(read), first_byte).await? {
-            Answer::Bytes(received) => Ok(received),
+            Answer::Bytes(bytes) => Ok(bytes),
             _ => Err(ErrorCode::Malformed.because("a read was answered with something else")),
         }
     }
@@ -251,7 +242,7 @@ impl Pool {
         connection: &mut Connection,
         read: &Read,
         first_byte: &OnceLock<Instant>,
-    ) -> Result<Received> {
+    ) -> Result<Bytes> {
         let Read { chunk, offset, length, .. } = *read;
         // A datanode that computes the bytes waits for others first. One of 0.3.0 sends no heartbeats meanwhile.
         let computing = Duration::from_millis(if read.stripe.is_some() { COMPUTED_READ_MS } else { 0 });
@@ -282,7 +273,7 @@ impl Pool {
             received += payload.len() as u64;
             Counters::add(&self.counters.bytes_read, payload.len() as u64);
             if received == length && whole.is_none() && data.last {
-                return Ok(Received { bytes: payload, may_stay: data.may_stay });
+                return Ok(payload);
             }
             let mut joined = whole.take().unwrap_or_else(|| Buffer::with_capacity(length as usize));
             joined.put_slice(&payload);
@@ -292,7 +283,7 @@ impl Pool {
                         ErrorCode::OutOfRange.because(format!("chunk {chunk}: {received} of {length} bytes"))
                     );
                 }
-                return Ok(Received { bytes: joined.freeze(), may_stay: data.may_stay });
+                return Ok(joined.freeze());
             }
             if payload.is_empty() {
                 return malformed("an empty frame");

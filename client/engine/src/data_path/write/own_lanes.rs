@@ -48,8 +48,7 @@ impl OwnLanes {
     }
 
     fn add(&mut self, lane: Arc<Lane>) {
-        let local_lanes = self.pools.upgrade().map_or(1, |pools| pools.local_lanes(self.key));
-        lane.set_member(self.spread.join(self.lanes.len(), lane.head(), local_lanes));
+        lane.set_member(self.spread.join(self.lanes.len(), lane.head()));
         self.lanes.push(lane);
     }
 }
