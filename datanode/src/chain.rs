@@ -24,7 +24,7 @@ use crate::peer::PeerError;
 use crate::platform::{Platform, ThreadEnd};
 use crate::server_state::ServerState;
 use crate::socket::{self, FrameReader, ReadPhase, ReadTimeout};
-use crate::store::{AppendDecision, Appender, Replica};
+use crate::store::{AppendDecision, Appender, ChainPosition, Replica};
 use crate::sync_queue::{SyncQueue, SyncRequest};
 use crate::uplink::{self, CLOSE_TIMEOUT, Uplink};
 
@@ -42,9 +42,14 @@ struct Chain {
 
 /// Serves a chain on a connection until the upstream peer closes it or an error ends it. Sends any error to
 /// the upstream peer before returning.
-pub fn serve(reader: &mut FrameReader, shared: &Arc<ServerState>, open: OpenChain) -> Result<()> {
+pub fn serve(
+    reader: &mut FrameReader,
+    shared: &Arc<ServerState>,
+    open: OpenChain,
+    position: ChainPosition,
+) -> Result<()> {
     let upstream = reader.stream().clone();
-    let (appender, downstream, grants) = match open_links(&upstream, shared, &open) {
+    let (appender, downstream, grants) = match open_links(&upstream, shared, &open, position) {
         Ok(opened) => opened,
         Err(PeerError { error, node, .. }) => {
             let failure = uplink::failure(error.clone(), node);
@@ -236,6 +241,7 @@ impl Receiver<'_> {
             return Ok(false);
         }
         if let AppendDecision::New { tail } = decision {
+            // Also on the head, whose large writes wait when the kernel has too many dirty pages.
             if self.chain.shared.store.may_bypass_page_cache(data.len()) {
                 uplink.state().progress.use_direct_io();
             }

@@ -14,7 +14,7 @@ use crate::limits::ConnectionLimits;
 use crate::peer::{Peer, PeerError};
 use crate::server_state::ServerState;
 use crate::socket::{ReadTimeout, Socket};
-use crate::store::Appender;
+use crate::store::{Appender, ChainPosition, NewReplica};
 
 /// The downstream datanode, ready for appends.
 pub struct Downstream {
@@ -38,6 +38,7 @@ pub fn open_links(
     upstream: &Arc<Socket>,
     shared: &ServerState,
     open: &OpenChain,
+    position: ChainPosition,
 ) -> Result<(Appender, Option<Downstream>, Option<Grants>), PeerError> {
     if open.links.len() >= MAX_REPLICATION as usize {
         let error = ErrorCode::TooLarge.because(format!("a chain of {} links", open.links.len() + 1));
@@ -65,7 +66,12 @@ pub fn open_links(
     // Meanwhile the downstream datanodes open theirs.
     let class = StorageClass::from_number(open.storage_class);
     let needed = open.grant.map_or(0, |request| request.needed);
-    let own = shared.store.open_appender_on(class, needed, open.chunk, open.length, upstream);
+    let own = shared.store.open_appender_on(
+        NewReplica { class, needed, position },
+        open.chunk,
+        open.length,
+        upstream,
+    );
     let mut appender = own.map_err(|error| (error, shared.node()))?;
     let own = open.grant.map(|request| first_grant(&mut appender, request)).transpose();
     let grants = own.map_err(|error| (error, shared.node()))?.map(|own| Grants { own, downstream: None });

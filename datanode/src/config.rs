@@ -64,7 +64,7 @@ cairn_ops::settings! {
         idle_timeout_s: u64 = 300, "s";
         /// Let clients on this host that run as this user or as root read the replicas' files directly.
         short_circuit: bool = true, "";
-        /// Write large appends with direct I/O on ext4 and XFS. Saves CPU time and memory; the first read comes from the disk.
+        /// Write large appends with direct I/O on ext4 and XFS, except for the first replica of a chunk. Saves CPU time and memory.
         bypass_page_cache: bool = true, "";
         /// Maximum number of copies at the same time, for each disk.
         max_concurrent_copies | "copies": usize = 6, "";

@@ -31,6 +31,7 @@ use crate::connection_limit::{Connection, Stage};
 use crate::limits::PROTOCOL_VERSION;
 use crate::server_state::ServerState;
 use crate::socket::{self, Direction, FrameReader, ReadPhase, ReadTimeout, Socket};
+use crate::store::ChainPosition;
 use answers::Job;
 use turns::{Queue, Turn};
 
@@ -321,9 +322,11 @@ impl Served {
     fn start_chain(mut self) {
         let Some(open) = self.chain.take() else { return };
         let (platform, from) = (self.shared.settings.platform.clone(), self.from.clone());
+        let is_downstream = self.guard.state().is_datanode();
+        let position = if is_downstream { ChainPosition::Downstream } else { ChainPosition::Head };
         let started = self.reader.make_blocking().and_then(|()| {
             platform.spawn(format!("data {from}"), move || {
-                if let Err(error) = chain::serve(&mut self.reader, &self.shared, open) {
+                if let Err(error) = chain::serve(&mut self.reader, &self.shared, open, position) {
                     self.log(&error);
                 }
             })

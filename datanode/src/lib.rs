@@ -19,6 +19,7 @@ mod downlink;
 mod drain;
 pub mod erasure;
 mod gather;
+mod head_readers;
 mod http_status;
 mod inventory;
 pub mod limits;

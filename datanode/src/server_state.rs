@@ -8,10 +8,12 @@ use std::sync::{Arc, OnceLock};
 use cairn_host::connection_limit::ConnectionLimiter;
 use cairn_proto::Error;
 use cairn_proto::data::Response;
+use parking_lot::Mutex;
 
 use crate::chain_heartbeat::Heartbeats;
 use crate::connection::turns::Turns;
 use crate::connection_limit::Connection;
+use crate::head_readers::HeadReaders;
 use crate::limits::ConnectionLimits;
 use crate::metrics::Metrics;
 use crate::peer_pool::PeerPool;
@@ -33,6 +35,7 @@ pub struct ServerState {
     /// Connections to other datanodes, for reads of chunks that are computed from their stripes.
     pub peers: PeerPool,
     pub(crate) turns: Turns,
+    pub(crate) head_readers: Mutex<HeadReaders>,
     node: Arc<AtomicU32>,
     short_circuit_socket: OnceLock<String>,
 }
@@ -49,6 +52,7 @@ impl ServerState {
             settings,
             counters: Arc::default(),
             turns: Turns::default(),
+            head_readers: Mutex::default(),
             node: Arc::default(),
             short_circuit_socket: OnceLock::new(),
         })

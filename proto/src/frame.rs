@@ -237,7 +237,9 @@ mod tests {
     #[test]
     fn frames_decode_however_their_bytes_arrive() {
         let crcs = (0..100).map(|i| u32::MAX - i).collect();
-        let long = Response { kind: Some(response::Kind::Data(Data { offset: 1, crcs, last: true })) };
+        let long = Response {
+            kind: Some(response::Kind::Data(Data { offset: 1, crcs, last: true, may_stay: false })),
+        };
         let sent = [(ack(1), vec![]), (long, vec![7; 300]), (Response::default(), vec![8]), (ack(2), vec![])];
         let mut wire = Vec::new();
         for (header, payload) in &sent {

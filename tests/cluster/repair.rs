@@ -65,7 +65,7 @@ fn a_damaged_replica_is_never_served_and_is_replaced() {
     cluster.wait_healed();
     let damaged = damage(&cluster.dir().join(cluster.busiest_datanode()));
     assert!(damaged > 0, "there was something to damage");
-    // Several reads use every replica in turn. None may return wrong bytes.
+    // Reads meet the damage in the chunks for which they choose that datanode. None may return wrong bytes.
     for round in 0..4 {
         let back = cluster.scratch(&format!("back{round}"));
         cluster.ok(&["get", "/tree", text(&back)]);

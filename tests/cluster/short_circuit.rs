@@ -108,7 +108,9 @@ fn a_lent_file_that_rots_is_never_served() {
         cluster.ok(&["get", "/f", text(&back)]);
         assert_eq!(digest(&local), digest(&back));
     }
-    // The client reported the bad replica, and the damage is repaired without a scrub.
+    // The client has read the head and reported it, so that is repaired without a scrub. It may never have read the other one.
+    cluster.wait_for("a whole head", |_| files[0].exists() && digest(&files[0]) == digest(&files[2]));
+    cluster.ok(&["admin", "scrub", "/f"]);
     cluster.wait_healed();
     cluster.wait_for("whole replicas", |_| {
         let files = replica_files(&cluster, "/f");

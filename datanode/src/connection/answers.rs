@@ -109,6 +109,8 @@ impl Reading {
         }
         // Pieces end on multiples of the largest payload, so that all but the edges are whole blocks.
         let length = self.rest.length.min(MAX_PAYLOAD as u64 - offset % MAX_PAYLOAD as u64);
+        // Before the read, which would bring the bytes into the cache.
+        let may_stay = self.may_stay(shared);
         let (crcs, bytes) = match (shared.store.get(chunk), &self.rest.stripe) {
             (Ok(replica), _) => shared
                 .store
@@ -121,7 +123,15 @@ impl Reading {
         shared.counters.sent(bytes.len());
         (self.rest.offset, self.rest.length) = (offset + length, self.rest.length - length);
         self.is_authorized = true;
-        Ok((Data { offset, crcs, last: self.rest.length == 0 }, bytes))
+        Ok((Data { offset, crcs, last: self.rest.length == 0, may_stay }, bytes))
+    }
+
+    /// Whether a reader that prefers this replica as the head of its chain gains by that.
+    fn may_stay(&self, shared: &ServerState) -> bool {
+        let Read { chunk, offset, head_reader, .. } = self.rest;
+        head_reader != 0
+            && shared.head_readers.lock().is_alone(head_reader, Instant::now())
+            && shared.store.get(chunk).is_ok_and(|replica| replica.is_cached(offset))
     }
 
     fn stored(

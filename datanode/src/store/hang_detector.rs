@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_host::disk::{Access, Disk, DiskFile, DiskLock, FileType, Handle, SharedDisk, Space};
+use cairn_host::disk::{Access, CachedRead, Disk, DiskFile, DiskLock, FileType, Handle, SharedDisk, Space};
 use parking_lot::Mutex;
 
 /// Number of consecutive checks that find a disk busy with the same request after which no answer is expected
@@ -165,6 +165,11 @@ impl DiskFile for WatchedFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let _guard = self.detector.begin("read");
         self.file.read_at(buffer, offset)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<CachedRead> {
+        let _guard = self.detector.begin("read");
+        self.file.read_cached_at(buffer, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

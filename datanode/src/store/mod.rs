@@ -69,6 +69,8 @@ pub use classes::detect_class;
 pub use directory::Directory;
 pub use format::Seal;
 pub use incoming::Incoming;
+pub use open_appender::ChainPosition;
+pub(crate) use open_appender::NewReplica;
 pub use open_shared::SharedReplica;
 pub use pending_reports::{PendingReports, Report};
 pub use read::ReadBuffers;

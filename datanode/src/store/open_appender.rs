@@ -15,6 +15,25 @@ use super::{Appender, Directory, Replica, Store, Upstream, format};
 /// Time for which a new chain waits for the old one to release the replica.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The place of a datanode in a write chain.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ChainPosition {
+    /// It gets the bytes from the client, and keeps them in the page cache: a job usually reads what the one before it wrote.
+    Head,
+    /// It gets them from another datanode.
+    #[default]
+    Downstream,
+}
+
+/// How a chain wants a replica that does not exist yet.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct NewReplica {
+    /// The replica goes to this class if that has room for a grant of `needed` bytes.
+    pub class: StorageClass,
+    pub needed: u64,
+    pub position: ChainPosition,
+}
+
 impl Store {
     /// Opens a chunk for appending, for the chain with the connection `upstream`. Creates the replica if
     /// there is none and `length` is 0; otherwise `length` must be the replica's length.
@@ -24,14 +43,13 @@ impl Store {
         length: u64,
         upstream: &Arc<U>,
     ) -> Result<Appender> {
-        self.open_appender_on(StorageClass::NONE, 0, chunk, length, upstream)
+        self.open_appender_on(NewReplica::default(), chunk, length, upstream)
     }
 
-    /// As [`Store::open_appender`]. A new replica goes to `class` if that has room for a grant of `needed` bytes.
+    /// As [`Store::open_appender`], with wishes for a new replica.
     pub(crate) fn open_appender_on<U: Upstream + 'static>(
         &self,
-        class: StorageClass,
-        needed: u64,
+        new: NewReplica,
         chunk: u64,
         length: u64,
         upstream: &Arc<U>,
@@ -42,7 +60,7 @@ impl Store {
         let replica = match self.get_locked(&lock) {
             Ok(replica) => replica,
             Err(error) if error.code == ErrorCode::ChunkNotFound && length == 0 => {
-                self.create_replica(chunk, class, needed)?
+                self.create_replica(chunk, new)?
             }
             Err(error) => return Err(error),
         };
@@ -60,9 +78,10 @@ impl Store {
         Ok(appender)
     }
 
-    fn create_replica(&self, chunk: u64, class: StorageClass, needed: u64) -> Result<Arc<Replica>> {
-        let (dir, _writing) = self.choose_directory(class, needed, Purpose::Chain)?;
-        let log = create_files(&dir, chunk, self.bypass_page_cache).inspect_err(|_| {
+    fn create_replica(&self, chunk: u64, new: NewReplica) -> Result<Arc<Replica>> {
+        let (dir, _writing) = self.choose_directory(new.class, new.needed, Purpose::Chain)?;
+        let bypass_page_cache = self.bypass_page_cache && new.position == ChainPosition::Downstream;
+        let log = create_files(&dir, chunk, bypass_page_cache).inspect_err(|_| {
             // These files are in no inventory, so no order would remove them before the next start.
             let _ = dir.remove_files(chunk);
         })?;

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use cairn_host::disk::{Access, DiskFile, Handle};
+use cairn_host::disk::{Access, CachedRead, DiskFile, Handle};
 use cairn_proto::checksum::{crc32c, pieces};
 use cairn_proto::limits::{BLOCK_SIZE, MAX_PAYLOAD};
 use cairn_proto::{Error, ErrorCode, Result};
@@ -101,6 +101,16 @@ impl Replica {
         Err(self.read_error(failure))
     }
 
+    /// Whether the page cache is known to have the byte at `offset`.
+    pub fn is_cached(self: &Arc<Self>, offset: u64) -> bool {
+        let Ok(handle) = self.read_handle(offset, 1) else { return false };
+        let file = match &handle {
+            ReadHandle::Open { data, .. } => data,
+            ReadHandle::Sealed { files, .. } => &files.data,
+        };
+        matches!(file.read_cached_at(&mut [0], offset), Ok(CachedRead::Hit))
+    }
+
     /// Returns the error for a file of the replica that cannot be read.
     pub(super) fn file_error(&self, error: &io::Error) -> Error {
         if error.kind() == io::ErrorKind::UnexpectedEof {
@@ -122,9 +132,9 @@ impl Replica {
     }
 
     pub(super) fn read_handle(self: &Arc<Self>, offset: u64, length: usize) -> Result<ReadHandle> {
-        let (first, last) = (offset / BLOCK, (offset + length as u64 - 1) / BLOCK);
         let mut state = self.lock();
         self.check_held(&state, offset, length as u64)?;
+        let (first, last) = (offset / BLOCK, (offset + length as u64 - 1) / BLOCK);
         let (files, length, opened) = match &mut *state {
             State::Open(log) => {
                 let crcs = log.crcs.get(first as usize..=last as usize).unwrap_or(&[]).to_vec();

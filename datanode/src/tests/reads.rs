@@ -2,8 +2,9 @@
 
 use std::io::{Read as _, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use cairn_host::disk::{CachedRead, DiskFile};
 use cairn_proto::ErrorCode;
 use cairn_proto::data::{Read, StatReplicaRequest, request, response};
 
@@ -154,4 +155,32 @@ fn idle_readers_are_dropped_and_connections_counted() {
     (1..).zip(&mut held).for_each(|(chunk, client)| client.open(chunk, &[]));
     let mut third = Client::raw(&node.address());
     assert_eq!(third.failure().0.code, ErrorCode::Unavailable);
+}
+
+#[test]
+fn only_the_head_of_a_chain_keeps_a_reader_and_only_while_that_is_alone() {
+    let nodes = [Node::start(1), Node::start(2)];
+    let mut writer = Client::connect(&nodes[0]);
+    writer.open(7, &[&nodes[1]]);
+    writer.append(&bytes(1 << 20));
+    writer.wait_acked(1 << 20);
+
+    let may_stay = |node: &Node, head_reader| {
+        let mut reader = Client::connect(node);
+        reader.send(request::Kind::Read(Read { chunk: 7, length: 10, head_reader, ..Read::default() }), &[]);
+        let Some(response::Kind::Data(data)) = reader.receive() else { panic!("no data") };
+        data.may_stay
+    };
+    // Not every file system tells what it has cached.
+    let probe = tempfile::tempfile().unwrap();
+    DiskFile::write_at(&probe, b"x", 0).unwrap();
+    let tells = probe.read_cached_at(&mut [0], 0).unwrap() == CachedRead::Hit;
+
+    assert_eq!(may_stay(&nodes[0], 1), tells);
+    assert!(!may_stay(&nodes[1], 1), "it has bypassed its cache");
+    assert!(!may_stay(&nodes[0], 0), "the reader has not asked");
+
+    // As if machine 2 were reading at the same time, however slow this test is.
+    nodes[0].server.shared().head_readers.lock().is_alone(2, Instant::now() + LONG);
+    assert!(!may_stay(&nodes[0], 1));
 }

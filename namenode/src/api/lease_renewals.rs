@@ -8,6 +8,7 @@ use cairn_metadata::{key, records};
 use cairn_proto::control::lease_renewal::Coverage;
 use cairn_proto::control::{LeaseRenewal, LeasedName};
 use cairn_proto::fs::{Access, Attr, Empty, FileKind, NodeRef, Query, Stat, answer, query};
+use cairn_proto::path::name_hash;
 use cairn_proto::snapshot::is_snapshot_dir;
 use cairn_proto::store::Dentry;
 
@@ -26,12 +27,21 @@ pub fn grant_due(node_state: &NodeState, stream: &LeaseStream) -> Vec<LeaseRenew
         let reader = Reader { view, session: stream.session(), rights: &due.rights };
         let mut granted: Vec<LeaseRenewal> = Vec::new();
         for lease in &due.leases {
-            match reader.renewal(lease)? {
-                Some(renewal) => granted.extend(stream.renew(due.latest_change, renewal)),
-                None => stream.cancel_renewal(lease.inode),
+            let Some(renewal) = reader.renewal(lease)? else {
+                stream.cancel_renewal(lease.inode);
+                continue;
+            };
+            // Only a client that may list the directory gets the changed names, and hashes are of no use without them.
+            let has_changes = matches!(renewal.coverage, Some(Coverage::ChangedSince(_)));
+            let max_hashes = lease.max_hashes.filter(|_| has_changes);
+            if let Some(max) = max_hashes {
+                stream.record_hashes(lease, reader.all_hashes(lease.inode, max)?);
             }
+            granted.extend(stream.renew(due.latest_change, renewal));
+
             // The rest goes with the next message.
-            if granted.iter().map(|renewal| renewal.names.len()).sum::<usize>() >= MAX_NAMES {
+            let names: usize = granted.iter().map(|renewal| renewal.names.len()).sum();
+            if names >= MAX_NAMES || max_hashes.is_some() {
                 break;
             }
         }
@@ -109,6 +119,17 @@ impl Reader<'_> {
         })?;
         let names: Vec<LeasedName> = names.into_iter().collect::<Result<_, _>>()?;
         Ok((names.len() <= MAX_NAMES).then_some(names))
+    }
+
+    /// Returns the hashes of a directory's names, unless they are more than `max`.
+    fn all_hashes(&self, directory: u64, max: usize) -> Result<Option<Vec<u32>>, StoreError> {
+        let prefix = key::one(directory);
+        let mut hashes = Vec::new();
+        self.view.scan(Table::Dentry, &prefix, &key::after(directory), &mut |at, _| {
+            hashes.push(name_hash(&at[prefix.len()..]));
+            if hashes.len() > max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok((hashes.len() <= max).then_some(hashes))
     }
 }
 

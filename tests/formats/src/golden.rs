@@ -201,7 +201,7 @@ pub fn responses() -> Vec<(Response, Bytes)> {
     [
         (response::Kind::Hello(HelloReply { version: 1, node: 1, ..Default::default() }), Bytes::new()),
         (response::Kind::Ack(Ack { length: 100, synced: 50, grant: None }), Bytes::new()),
-        (response::Kind::Data(Data { offset: 1, crcs, last: true }), payload),
+        (response::Kind::Data(Data { offset: 1, crcs, last: true, may_stay: false }), payload),
         (response::Kind::Stat(stat), Bytes::new()),
         (response::Kind::Failure(Failure { error: Some(error.into()), node: 2 }), Bytes::new()),
     ]

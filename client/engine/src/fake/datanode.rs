@@ -47,6 +47,8 @@ pub(crate) enum FaultMode {
     Rotten,
     /// These of its first 64 blocks do not match their checksums, which the datanode notices itself.
     Bad(u64),
+    /// Sends away the readers that prefer it as a head.
+    Crowded,
     /// Has no chunk.
     Empty,
 }
@@ -150,7 +152,12 @@ async fn send_range(stream: &mut TcpStream, read: Read, held: Option<Vec<u8>>, f
         if fault == FaultMode::Rotten {
             bytes[0] ^= 1;
         }
-        let data = Data { offset: at as u64, crcs, last: next == end };
+        let data = Data {
+            offset: at as u64,
+            crcs,
+            last: next == end,
+            may_stay: read.head_reader != 0 && fault != FaultMode::Crowded,
+        };
         reply_with(stream, response::Kind::Data(data), &bytes).await;
         at = next;
     }

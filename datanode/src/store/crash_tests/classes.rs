@@ -137,7 +137,8 @@ fn a_full_class_fails_only_relocations() {
     let (upstream, _peer) = stream();
     let needed = 30 * MIB;
     let chains = [2, 3].map(|chunk| {
-        let mut appender = store.open_appender_on(SSD, needed, chunk, 0, &upstream).unwrap();
+        let new = crate::store::NewReplica { class: SSD, needed, ..Default::default() };
+        let mut appender = store.open_appender_on(new, chunk, 0, &upstream).unwrap();
         let grant = appender.grant(GrantRequest { needed, ..GrantRequest::default() }).unwrap();
         assert!(grant.length >= needed.min(grant.max_length));
         appender

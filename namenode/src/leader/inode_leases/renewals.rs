@@ -2,12 +2,15 @@
 //!
 //! A kernel asks for a directory again after each change in it. So a client that changes an inode gets a new lease with the
 //! invalidation, also for the next few changes by others. One that only reads gets none: each change would wait for it.
+//!
+//! One that goes on changing a directory also gets the hashes of its names, which tell that a new name is free.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use cairn_metadata::Confinement;
 use cairn_proto::control::LeaseRenewal;
+use cairn_proto::control::lease_renewal::Coverage;
 use cairn_proto::fs::{Cred, FileKind};
 use tokio::time::Instant;
 
@@ -19,6 +22,12 @@ pub const MAX_NAMES: usize = 1024;
 pub(super) const RENEWALS_PER_CHANGE: u32 = 8;
 /// Number of own changes of a directory after which a client gets all names. Few changes would not repay that.
 const CHANGES_BEFORE_LISTING: u64 = 4;
+/// Number of own changes of a directory after which a client first gets the hashes of its names.
+pub(super) const CHANGES_BEFORE_HASHES: usize = 16;
+/// Number of names that are worth hashing for each own change so far.
+pub(super) const HASHES_PER_CHANGE: usize = 256;
+/// Maximum number of hashes in one renewal.
+pub(super) const MAX_HASHES: usize = 64 << 10;
 /// Maximum number of inodes that are tracked for one session; beyond it, the one that was invalidated first is dropped.
 const MAX_TRACKED: usize = 64;
 
@@ -53,6 +62,8 @@ pub struct EndedLease {
     pub changed: Option<BTreeSet<Bytes>>,
     /// The client is to get all names.
     pub wants_listing: bool,
+    /// The client is to get the hashes of all names, if they are no more than this.
+    pub max_hashes: Option<usize>,
 }
 
 /// The state of a session that wants renewals.
@@ -60,6 +71,34 @@ pub struct EndedLease {
 pub(super) struct Subscription {
     rights: Rights,
     tracked: BTreeMap<u64, Tracked>,
+    unsent_hashes: Option<UnsentHashes>,
+}
+
+/// Hashes that wait for their renewal. In a busy directory, a change overtakes most renewals that take as long as hashing.
+#[derive(Debug)]
+struct UnsentHashes {
+    directory: u64,
+    /// As [`EndedLease::invalidation`]. They were read after it, so the names that have changed since complete them.
+    invalidation: u64,
+    hashes: Vec<u32>,
+}
+
+/// When the names of a directory are hashed for a client.
+#[derive(Debug, Default)]
+struct HashSchedule {
+    /// Own changes since the last renewal that has replaced all that the client knew.
+    changes: usize,
+    /// `changes` at the last attempt.
+    tried_at: usize,
+}
+
+impl HashSchedule {
+    /// Returns the maximum number of names to hash, if an attempt is due. Attempts are repeated, because a higher maximum
+    /// may suffice, and a client may drop its cache.
+    fn due(&self) -> Option<usize> {
+        let is_due = self.changes >= CHANGES_BEFORE_HASHES.max(4 * self.tried_at);
+        is_due.then(|| MAX_HASHES.min(self.changes * HASHES_PER_CHANGE))
+    }
 }
 
 /// An inode on which a session has lately lost a lease.
@@ -74,6 +113,7 @@ struct Tracked {
     renewed_at: u64,
     /// The change of another session has ended a lease since the last renewal.
     is_shared: bool,
+    hashing: HashSchedule,
 }
 
 /// The latest names that were added, replaced or removed, with their directories.
@@ -118,12 +158,22 @@ impl Table {
     pub(super) fn note_own_change(&mut self, inode: u64, session: u64) {
         if let Some(entry) = self.tracked(session).and_then(|tracked| tracked.get_mut(&inode)) {
             entry.own_changes += 1;
+            entry.hashing.changes += 1;
             entry.renewals_left = RENEWALS_PER_CHANGE;
         }
     }
 
     fn tracked(&mut self, session: u64) -> Option<&mut BTreeMap<u64, Tracked>> {
         Some(&mut self.sessions.get_mut(&session)?.subscription.as_mut()?.tracked)
+    }
+
+    fn take_hashes(&mut self, session: u64, renewal: &LeaseRenewal) -> Option<Vec<u32>> {
+        let unsent = &mut self.sessions.get_mut(&session)?.subscription.as_mut()?.unsent_hashes;
+        let directory = renewal.attr?.inode;
+        let taken = unsent.take_if(|it| {
+            it.directory == directory && renewal.coverage == Some(Coverage::ChangedSince(it.invalidation))
+        })?;
+        Some(taken.hashes)
     }
 
     /// Whether a change of `inode` waits for another client than that of `session`, which must not see it before.
@@ -159,8 +209,10 @@ impl LeaseStream {
         if let Some(holder) =
             table.sessions.get_mut(&self.session).filter(|holder| holder.stream == self.stream)
         {
-            let tracked = holder.subscription.take().map(|old| old.tracked).unwrap_or_default();
-            holder.subscription = Some(Subscription { rights, tracked });
+            holder.subscription = Some(match holder.subscription.take() {
+                Some(old) => Subscription { rights, ..old },
+                None => Subscription { rights, tracked: BTreeMap::new(), unsent_hashes: None },
+            });
         }
     }
 
@@ -168,7 +220,7 @@ impl LeaseStream {
     pub fn due_renewals(&self) -> Option<DueRenewals> {
         let table = self.leases.lock();
         let holder = table.sessions.get(&self.session).filter(|holder| holder.stream == self.stream)?;
-        let Subscription { rights, tracked } = holder.subscription.as_ref()?;
+        let Subscription { rights, tracked, .. } = holder.subscription.as_ref()?;
         let mut leases = Vec::new();
         for (&inode, entry) in tracked {
             if let Some((invalidation, position)) = entry.ended
@@ -179,7 +231,8 @@ impl LeaseStream {
                 let changed = table.changed_names.since(position, inode);
                 let lacks_names = entry.renewed_at < CHANGES_BEFORE_LISTING || changed.is_none();
                 let wants_listing = lacks_names && entry.own_changes >= CHANGES_BEFORE_LISTING;
-                leases.push(EndedLease { inode, invalidation, changed, wants_listing });
+                let max_hashes = entry.hashing.due();
+                leases.push(EndedLease { inode, invalidation, changed, wants_listing, max_hashes });
             }
         }
         (!leases.is_empty()).then(|| DueRenewals {
@@ -187,6 +240,22 @@ impl LeaseStream {
             latest_change: table.committed,
             leases,
         })
+    }
+
+    /// Records an attempt to hash the names for a due renewal, and keeps the hashes for it. `None`: they were too many.
+    pub fn record_hashes(&self, lease: &EndedLease, hashes: Option<Vec<u32>>) {
+        let mut table = self.leases.lock();
+        let holder = table.sessions.get_mut(&self.session).filter(|holder| holder.stream == self.stream);
+        if let Some(subscription) = holder.and_then(|holder| holder.subscription.as_mut())
+            && let Some(entry) = subscription.tracked.get_mut(&lease.inode)
+        {
+            entry.hashing.tried_at = entry.hashing.changes;
+            subscription.unsent_hashes = hashes.map(|hashes| UnsentHashes {
+                directory: lease.inode,
+                invalidation: lease.invalidation,
+                hashes,
+            });
+        }
     }
 
     /// Grants a renewal that was due at `latest_change`, and returns it as it is sent. `None`: it stays due.
@@ -211,9 +280,13 @@ impl LeaseStream {
             entry.ended = None;
             entry.renewals_left = entry.renewals_left.saturating_sub(1);
             entry.renewed_at = entry.own_changes;
+            if !matches!(renewal.coverage, Some(Coverage::ChangedSince(_))) {
+                entry.hashing = HashSchedule::default();
+            }
         }
+        let name_hashes = table.take_hashes(self.session, &renewal).unwrap_or_default();
         let is_awaited = table.is_changing(&[attr.inode], Instant::now());
-        Some(LeaseRenewal { session: self.session, is_awaited, is_shared, ..renewal })
+        Some(LeaseRenewal { session: self.session, is_awaited, is_shared, name_hashes, ..renewal })
     }
 
     /// Gives up the renewal of an inode that cannot be leased.

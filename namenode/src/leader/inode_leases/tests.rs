@@ -1,8 +1,11 @@
 use cairn_proto::control::LeaseRenewal;
+use cairn_proto::control::lease_renewal::Coverage;
 use cairn_proto::fs::{Attr, Cred, FileKind};
 use futures::FutureExt;
 
-use super::renewals::{RENEWALS_PER_CHANGE, Rights};
+use super::renewals::{
+    CHANGES_BEFORE_HASHES, EndedLease, HASHES_PER_CHANGE, MAX_HASHES, RENEWALS_PER_CHANGE, Rights,
+};
 use super::*;
 
 /// A leader whose predecessor's leases have lapsed, and streams of sessions 1 and 2.
@@ -268,4 +271,73 @@ async fn renewals_end_soon_after_the_last_own_change() {
         change(&leases, (2, seq.into()), 7);
     }
     assert_eq!(renewed(&one), None);
+}
+
+/// Has the only holder of the directory 7 change it. Returns the renewal that is due then.
+fn change_alone(leases: &InodeLeases, stream: &LeaseStream) -> EndedLease {
+    change(leases, (stream.session(), leases.latest_change()), 7);
+    stream.record_message(sent(stream).1);
+    stream.due_renewals().unwrap().leases.remove(0)
+}
+
+/// Returns the hashes with which the lease on the directory 7 is renewed, if it is.
+fn renew_with(stream: &LeaseStream, latest_change: u64, coverage: Option<Coverage>) -> Option<Vec<u32>> {
+    let attr = Attr { inode: 7, kind: FileKind::Directory.into(), ..Attr::default() };
+    let renewal = LeaseRenewal { attr: Some(attr), coverage, ..LeaseRenewal::default() };
+    stream.renew(latest_change, renewal).map(|renewal| renewal.name_hashes)
+}
+
+/// Returns a leader and the only holder of the directory 7, whose next change makes hashes due.
+async fn before_hashes() -> (InodeLeases, LeaseStream) {
+    let (leases, one, _) = leader().await;
+    one.subscribe(Rights { cred: Cred::root(), confinement: None });
+    leases.grant(1, 0, &[7]).unwrap();
+    assert!(attempts(&leases, &one, CHANGES_BEFORE_HASHES - 1).is_empty());
+    (leases, one)
+}
+
+/// Makes so many changes in a directory that has too many names. Returns the maximum of each attempt to hash them.
+fn attempts(leases: &InodeLeases, stream: &LeaseStream, changes: usize) -> Vec<usize> {
+    let mut attempts = Vec::new();
+    for _ in 0..changes {
+        let lease = change_alone(leases, stream);
+        if let Some(max) = lease.max_hashes {
+            attempts.push(max);
+            stream.record_hashes(&lease, None);
+        }
+        let coverage = Some(Coverage::ChangedSince(lease.invalidation));
+        assert_eq!(renew_with(stream, leases.latest_change(), coverage), Some(vec![]));
+    }
+    attempts
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_huge_directory_is_hashed_ever_more_rarely() {
+    let (leases, one) = before_hashes().await;
+    assert_eq!(attempts(&leases, &one, 4_000), [4 << 10, 16 << 10, MAX_HASHES, MAX_HASHES]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hashes_that_a_change_has_overtaken_go_with_the_next_renewal() {
+    let (leases, one) = before_hashes().await;
+    let (lease, read_at) = (change_alone(&leases, &one), leases.latest_change());
+    let coverage = Some(Coverage::ChangedSince(lease.invalidation));
+    change(&leases, (2, 1), 7);
+    leases.record_names(vec![(7, b"late".to_vec())]);
+    one.record_hashes(&lease, Some(vec![5]));
+    assert_eq!(renew_with(&one, read_at, coverage), None);
+
+    one.subscribe(Rights { cred: Cred::root(), confinement: None });
+    let again = one.due_renewals().unwrap().leases.remove(0);
+    assert_eq!((again.invalidation, again.max_hashes), (lease.invalidation, None));
+    assert!(again.changed.unwrap().contains(&b"late"[..]));
+    assert_eq!(renew_with(&one, leases.latest_change(), coverage), Some(vec![5]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn hashes_are_read_again_after_a_renewal_without_the_changed_names() {
+    let (leases, one) = before_hashes().await;
+    one.record_hashes(&change_alone(&leases, &one), Some(vec![5]));
+    assert_eq!(renew_with(&one, leases.latest_change(), None), Some(vec![]));
+    assert_eq!(attempts(&leases, &one, CHANGES_BEFORE_HASHES), [CHANGES_BEFORE_HASHES * HASHES_PER_CHANGE]);
 }

@@ -6,6 +6,7 @@ mod decommission;
 mod leader_probe;
 pub mod observation;
 mod open_chunks;
+mod recent_heads;
 pub mod shared;
 pub mod status;
 pub mod trash;

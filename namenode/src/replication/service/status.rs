@@ -16,6 +16,7 @@ use prost::Message;
 
 use super::class_status;
 use super::decommission;
+use super::recent_heads;
 use crate::replication::datanodes::replicas::Replicas;
 use crate::replication::now::Now;
 use crate::replication::round::leader_state::LeaderState;
@@ -34,6 +35,8 @@ const MAX_DISKS_BYTES: usize = MAX_MESSAGE / 3;
 /// Completes an answer that was built from the records. `configured`: the settings of this namenode, without those that the
 /// cluster has instead.
 pub fn complete_answer(leader: &LeaderState, answer: &mut fs::Answer, now: Now, configured: &Settings) {
+    recent_heads::mark(answer, now.ns.saturating_add(leader.meta.date_offset_ns));
+
     match &mut answer.result {
         Some(
             answer::Result::Layout(fs::Layout { chunks, .. })

@@ -4,6 +4,7 @@ mod congestion;
 mod given_up;
 mod hedge;
 mod layout;
+mod lot;
 mod pool;
 mod replicas;
 mod short_circuit;

@@ -43,9 +43,16 @@ pub(crate) struct Pool {
     round_trips: Mutex<BTreeMap<String, Duration>>,
 }
 
+/// Result of a read.
+pub(crate) struct Received {
+    pub(crate) bytes: Bytes,
+    /// As in the last `Data` frame.
+    pub(crate) may_stay: bool,
+}
+
 /// Result of a request.
 enum Answer {
-    Bytes(Bytes),
+    Bytes(Received),
     Stat(StatReplicaReply),
     List(ListReplicasReply),
 }
@@ -92,8 +99,9 @@ impl Pool {
         &self,
         replica: &fs::ReplicaInfo,
         span: ChunkSpan,
+        head_reader: u64,
         first_byte: &OnceLock<Instant>,
-    ) -> Result<Bytes> {
+    ) -> Result<Received> {
         let ChunkSpan { chunk, offset, length } = span;
         let capability = replica.capability.clone();
         let read = Read {
@@ -103,9 +111,10 @@ impl Pool {
             capability,
             stripe: replica.stripe.clone(),
             accepts_heartbeats: replica.stripe.is_some(),
+            head_reader,
         };
         match self.ask_timed(&replica.address, &request::Kind::Read(read), first_byte).await? {
-            Answer::Bytes(bytes) => Ok(bytes),
+            Answer::Bytes(received) => Ok(received),
             _ => Err(ErrorCode::Malformed.because("a read was answered with something else")),
         }
     }
@@ -242,7 +251,7 @@ impl Pool {
         connection: &mut Connection,
         read: &Read,
         first_byte: &OnceLock<Instant>,
-    ) -> Result<Bytes> {
+    ) -> Result<Received> {
         let Read { chunk, offset, length, .. } = *read;
         // A datanode that computes the bytes waits for others first. One of 0.3.0 sends no heartbeats meanwhile.
         let computing = Duration::from_millis(if read.stripe.is_some() { COMPUTED_READ_MS } else { 0 });
@@ -273,7 +282,7 @@ impl Pool {
             received += payload.len() as u64;
             Counters::add(&self.counters.bytes_read, payload.len() as u64);
             if received == length && whole.is_none() && data.last {
-                return Ok(payload);
+                return Ok(Received { bytes: payload, may_stay: data.may_stay });
             }
             let mut joined = whole.take().unwrap_or_else(|| Buffer::with_capacity(length as usize));
             joined.put_slice(&payload);
@@ -283,7 +292,7 @@ impl Pool {
                         ErrorCode::OutOfRange.because(format!("chunk {chunk}: {received} of {length} bytes"))
                     );
                 }
-                return Ok(joined.freeze());
+                return Ok(Received { bytes: joined.freeze(), may_stay: data.may_stay });
             }
             if payload.is_empty() {
                 return malformed("an empty frame");

@@ -1,7 +1,6 @@
 //! Reading a range of a chunk from any replica that has it.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -24,6 +23,7 @@ use tokio::time::Instant;
 use super::congestion::CongestionWindow;
 use super::given_up::GivenUp;
 use super::hedge::Hedge;
+use super::lot::Lot;
 use super::{Pool, ShortCircuitReader};
 use crate::connection::channel::Channel;
 use crate::types::metrics::Counters;
@@ -38,6 +38,8 @@ const SLOW_TRANSFER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum number of reported replicas remembered; all are forgotten when there are more.
 const MAX_REPORTED: usize = 1024;
+/// Length from which a read first tries a head with one byte.
+const MIN_TRIED_BYTES: u64 = 512 << 10;
 
 /// A range of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +128,7 @@ pub(crate) struct Reader {
     window: CongestionWindow,
     reported: Mutex<BTreeSet<(u64, u32)>>,
     hedge: Mutex<Hedge>,
+    lot: Mutex<Lot>,
     pub(crate) given_up: GivenUp,
     counters: std::sync::Arc<Counters>,
 }
@@ -141,6 +144,7 @@ impl Reader {
         Reader {
             pool,
             local,
+            lot: Mutex::new(Lot::of_host(&host)),
             host,
             channel,
             slots: Semaphore::new(MAX_READS),
@@ -170,50 +174,70 @@ impl Reader {
         replicas: &[fs::ReplicaInfo],
         committed: bool,
     ) -> Result<Bytes> {
-        self.read_seeded(span, replicas, committed, rand::random()).await
-    }
-
-    /// As [`Reader::read`], for committed bytes. All reads of a chunk with one `seed` prefer the same replica, so that a single
-    /// disk reads sequentially for them.
-    pub(crate) async fn read_in_stream(
-        &self,
-        span: ChunkSpan,
-        replicas: &[fs::ReplicaInfo],
-        seed: u64,
-    ) -> Result<Bytes> {
-        self.read_seeded(span, replicas, true, seed).await
-    }
-
-    /// Returns the datanode that [`Reader::read_in_stream`] would ask first, with its round trip, unless it has to compute the
-    /// bytes.
-    pub(crate) fn stream_source(
-        &self,
-        chunk: u64,
-        replicas: &[fs::ReplicaInfo],
-        seed: u64,
-    ) -> Option<(u32, Duration)> {
-        let first = self.in_order(chunk, replicas, seed).into_iter().next()?;
-        first.stripe.is_none().then(|| (first.node, self.pool.round_trip(&first.address)))
-    }
-
-    async fn read_seeded(
-        &self,
-        span: ChunkSpan,
-        replicas: &[fs::ReplicaInfo],
-        committed: bool,
-        seed: u64,
-    ) -> Result<Bytes> {
         let (timer, begun) = (SpanTimer::begin(), Instant::now());
         let read = timer
             .request
             .scope(async {
                 let _slot = self.slots.acquire().await;
                 let _admission = self.window.admit(span.length).await;
-                self.read_any(span, replicas, committed, seed).await
+                self.try_head(span, replicas).await;
+                self.read_any(span, replicas, committed).await
             })
             .await;
         timer.done("read_chunk", begun.elapsed(), read.is_err());
         read
+    }
+
+    /// Returns the datanode that [`Reader::read`] would ask first, with its round trip, unless it has to compute the bytes.
+    pub(crate) fn first_source(&self, chunk: u64, replicas: &[fs::ReplicaInfo]) -> Option<(u32, Duration)> {
+        let first = self.in_order(chunk, replicas).into_iter().next()?;
+        first.stripe.is_none().then(|| (first.node, self.pool.round_trip(&first.address)))
+    }
+
+    /// Asks a head whether this reader may stay, before a large read. Otherwise many readers that begin together would each
+    /// request a whole window from it before its first answer.
+    async fn try_head(&self, span: ChunkSpan, replicas: &[fs::ReplicaInfo]) {
+        let is_untried = |replica: &fs::ReplicaInfo| self.lot.lock().is_untried(replica, Instant::now());
+        if span.length < MIN_TRIED_BYTES || replicas.len() < 2 || !replicas.iter().any(is_untried) {
+            return;
+        }
+        let first = self.in_order(span.chunk, replicas)[0];
+        if !is_untried(first) || first.host == self.host {
+            return;
+        }
+
+        // After any failure, the read itself finds and reports the cause.
+        let patience =
+            self.hedge().delay() + self.hedge_margin(first) + self.pool.first_byte_time(&first.address);
+        let tried = Box::pin(async {
+            // A short-circuit read shares no link.
+            if let Some(local) = &self.local
+                && local.has_file(&self.pool, first, span).await
+            {
+                return;
+            }
+            let _ = self.read_from_datanode(first, ChunkSpan { length: 1, ..span }, &OnceLock::new()).await;
+        });
+        if tokio::time::timeout(patience, tried).await.is_err() {
+            self.lot.lock().leave(first.node, Instant::now());
+        }
+    }
+
+    async fn read_from_datanode(
+        &self,
+        replica: &fs::ReplicaInfo,
+        span: ChunkSpan,
+        first_byte: &OnceLock<Instant>,
+    ) -> Result<Bytes> {
+        let head_reader = self.lot.lock().head_reader(replica);
+        let received = self.pool.read(replica, span, head_reader, first_byte).await?;
+
+        if received.may_stay {
+            self.lot.lock().stay(replica.node, Instant::now());
+        } else if replica.is_recent_head {
+            self.lot.lock().leave(replica.node, Instant::now());
+        }
+        Ok(received.bytes)
     }
 
     fn read_any<'a>(
@@ -221,15 +245,14 @@ impl Reader {
         span: ChunkSpan,
         replicas: &'a [fs::ReplicaInfo],
         committed: bool,
-        seed: u64,
     ) -> BoxFuture<'a, Result<Bytes>> {
         async move {
-            let failed = match self.race(span, replicas, committed, seed).await {
+            let failed = match self.race(span, replicas, committed).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(failed) => failed,
             };
             if failed.in_parts && span.crosses_blocks() {
-                return self.read_blocks(span, replicas, committed, seed).await;
+                return self.read_blocks(span, replicas, committed).await;
             }
             Err(failed.into_error(span.chunk, replicas.len()))
         }
@@ -243,9 +266,8 @@ impl Reader {
         span: ChunkSpan,
         replicas: &[fs::ReplicaInfo],
         committed: bool,
-        seed: u64,
     ) -> Result<Bytes, ReadFailures> {
-        let mut others = VecDeque::from(self.in_order(span.chunk, replicas, seed));
+        let mut others = VecDeque::from(self.in_order(span.chunk, replicas));
         let mut reads = FuturesUnordered::new();
         let mut failed = ReadFailures::default();
         let mut hedged = false;
@@ -365,7 +387,7 @@ impl Reader {
                 self.window.grow(span.length);
                 return (replica, begun.elapsed(), Ok(bytes));
             }
-            let read = self.pool.read(replica, span, &arrival).await;
+            let read = self.read_from_datanode(replica, span, &arrival).await;
 
             // A read without any answer has not used the link, and makes room for reads from other datanodes.
             let transfer = arrival.get().map(Instant::elapsed).unwrap_or_default();
@@ -392,7 +414,6 @@ impl Reader {
         span: ChunkSpan,
         replicas: &[fs::ReplicaInfo],
         committed: bool,
-        seed: u64,
     ) -> Result<Bytes> {
         let mut whole = BytesMut::with_capacity(span.length as usize);
         let end = span.offset + span.length;
@@ -400,21 +421,16 @@ impl Reader {
         while at < end {
             let next = ((at / BLOCK_SIZE as u64 + 1) * BLOCK_SIZE as u64).min(end);
             let block = ChunkSpan { chunk: span.chunk, offset: at, length: next - at };
-            whole.extend_from_slice(&self.read_any(block, replicas, committed, seed).await?);
+            whole.extend_from_slice(&self.read_any(block, replicas, committed).await?);
             at = next;
         }
         Ok(whole.freeze())
     }
 
-    /// Orders replicas: the preferred storage class (see [`super::sources`]), this host, other live ones as the seed has it,
+    /// Orders replicas: the preferred storage class (see [`super::sources`]), this host, other live ones by [`Lot`],
     /// datanodes that compute the bytes, then those that may be gone or were slow.
-    fn in_order<'a>(
-        &self,
-        chunk: u64,
-        replicas: &'a [fs::ReplicaInfo],
-        seed: u64,
-    ) -> Vec<&'a fs::ReplicaInfo> {
-        let (now, hedge) = (Instant::now(), self.hedge());
+    fn in_order<'a>(&self, chunk: u64, replicas: &'a [fs::ReplicaInfo]) -> Vec<&'a fs::ReplicaInfo> {
+        let (now, hedge, lot) = (Instant::now(), self.hedge(), self.lot.lock());
         let mut ranked: Vec<_> = replicas
             .iter()
             .map(|replica| {
@@ -429,9 +445,7 @@ impl Reader {
                 let far = self.host.is_empty() || replica.host != self.host;
                 // To compute the bytes, a datanode reads several others.
                 let is_computed = replica.stripe.is_some();
-                let mut lot = DefaultHasher::new();
-                (seed, chunk, replica.node).hash(&mut lot);
-                ((doubtful, is_computed, !is_preferred, far, lot.finish()), replica)
+                ((doubtful, is_computed, !is_preferred, far, lot.rank(chunk, replica, now)), replica)
             })
             .collect();
         ranked.sort_by_key(|(rank, _)| *rank);

@@ -101,10 +101,7 @@ impl ShortCircuitReader {
         span: ChunkSpan,
     ) -> Option<Bytes> {
         let key = (replica.node, span.chunk);
-        let file = match self.cached_file(key, span) {
-            Some(cached) => cached?,
-            None => self.open_replica(pool, replica, span).await?,
-        };
+        let file = self.file(pool, replica, span).await?;
         match read(&file, span).await {
             Ok(bytes) => {
                 Counters::add(&self.counters.bytes_read_here, bytes.len() as u64);
@@ -120,6 +117,23 @@ impl ShortCircuitReader {
                 self.cache_file(key, None);
                 None
             }
+        }
+    }
+
+    /// Whether [`ShortCircuitReader::read`] has a file for this range.
+    pub(crate) async fn has_file(&self, pool: &Pool, replica: &fs::ReplicaInfo, span: ChunkSpan) -> bool {
+        self.file(pool, replica, span).await.is_some()
+    }
+
+    async fn file(
+        &self,
+        pool: &Pool,
+        replica: &fs::ReplicaInfo,
+        span: ChunkSpan,
+    ) -> Option<Arc<LocalReplica>> {
+        match self.cached_file((replica.node, span.chunk), span) {
+            Some(cached) => cached,
+            None => self.open_replica(pool, replica, span).await,
         }
     }
 

@@ -156,6 +156,11 @@ impl LanePools {
         self.datanodes.chains(key, MAX_WIDTH / streams)
     }
 
+    /// Returns the number of a file's lanes whose chains begin on this machine, if it has a datanode.
+    pub(super) fn local_lanes(&self, key: LaneKey) -> usize {
+        self.datanodes.chains_per_disk(key)
+    }
+
     /// Waits until the first `length` bytes of a chunk written here are on the disks of its whole chain.
     /// False: the chain has ended, so that it cannot sync them.
     pub(crate) async fn sync(&self, chunk: u64, length: u64) -> bool {

@@ -48,7 +48,8 @@ impl OwnLanes {
     }
 
     fn add(&mut self, lane: Arc<Lane>) {
-        lane.set_member(self.spread.join(self.lanes.len(), lane.head()));
+        let local_lanes = self.pools.upgrade().map_or(1, |pools| pools.local_lanes(self.key));
+        lane.set_member(self.spread.join(self.lanes.len(), lane.head(), local_lanes));
         self.lanes.push(lane);
     }
 }

@@ -71,9 +71,9 @@ impl Sizes {
         offset - offset % self.step
     }
 
-    /// Returns the bytes that are in transit at full speed: 4 MiB for each whole millisecond, up to 32 MiB.
+    /// Returns the bytes that are in transit at full speed: 4 MiB for each millisecond, up to 32 MiB.
     fn in_transit(self, round_trip: Duration) -> u64 {
-        self.base / 2 * round_trip.as_millis().min(8) as u64
+        self.base / 2 * round_trip.as_micros().min(8000) as u64 / 1000
     }
 }
 
@@ -93,8 +93,6 @@ struct State {
 
 /// What is read ahead of one sequence. Dropping it cancels the reads that have not begun.
 struct Stream {
-    /// Chooses the same replica for all reads of a chunk.
-    seed: u64,
     /// By their offset in the file.
     parts: BTreeMap<u64, Part>,
     gates: BTreeMap<u32, Arc<Gate>>,
@@ -187,8 +185,8 @@ impl ReadWindow {
             .lock()
             .sequences
             .find(|stream| stream.has_part_of(span))
-            .map(|stream| (stream.seed, stream.take(span)));
-        let Some((seed, pieces)) = taken else { return client.read_committed(span, replicas).await };
+            .map(|stream| stream.take(span));
+        let Some(pieces) = taken else { return client.read_committed(span, replicas).await };
         let pieces = pieces.into_iter().map(|(piece, ahead)| async move {
             if let Some((from, bytes)) = ahead
                 && let Some(bytes) = bytes.await
@@ -196,7 +194,7 @@ impl ReadWindow {
                 return Ok(bytes.slice(from..from + piece.length as usize));
             }
             // Also after a failure, which may be old, and for other bytes than these.
-            client.reader.read_in_stream(piece, replicas, seed).await
+            client.reader.read(piece, replicas, true).await
         });
         futures::future::try_join_all(pieces).await.map(joined)
     }
@@ -205,7 +203,6 @@ impl ReadWindow {
 impl Stream {
     fn new(client: &Client) -> Stream {
         Stream {
-            seed: rand::random(),
             parts: BTreeMap::new(),
             gates: BTreeMap::new(),
             filled: 0..0,
@@ -278,7 +275,7 @@ impl Stream {
         }
         for (offset, span, replicas) in located {
             let source = sources.entry(span.chunk).or_insert_with(|| {
-                match client.reader.stream_source(span.chunk, &replicas, self.seed) {
+                match client.reader.first_source(span.chunk, &replicas) {
                     Some((node, round_trip)) => Some((node, sizes.in_transit(round_trip))),
                     None => (sizes.near > 0).then_some((COMPUTED, 0)),
                 }
@@ -300,7 +297,7 @@ impl Stream {
             held += span.length;
             let new_gate = || Arc::new(Gate::new((in_transit / sizes.step) as usize));
             let gate = Arc::clone(self.gates.entry(node).or_insert_with(new_gate));
-            let bytes = fetch(Arc::clone(client), gate, span, replicas, self.seed);
+            let bytes = fetch(Arc::clone(client), gate, span, replicas);
             self.parts.insert(offset, Part { span, node, left: span.length, bytes, _memory: memory });
         }
         self.gates.retain(|node, _| self.parts.values().any(|part| part.node == *node));
@@ -344,18 +341,12 @@ impl Stream {
 }
 
 /// Starts a read ahead. Once it has passed the gate it runs to its end, because to cancel it would close its connection.
-fn fetch(
-    client: Arc<Client>,
-    gate: Arc<Gate>,
-    span: ChunkSpan,
-    replicas: Arc<[fs::ReplicaInfo]>,
-    seed: u64,
-) -> Fetched {
+fn fetch(client: Arc<Client>, gate: Arc<Gate>, span: ChunkSpan, replicas: Arc<[fs::ReplicaInfo]>) -> Fetched {
     let (done, bytes) = oneshot::channel();
     tokio::spawn(inherit(async move {
         let read = async {
             if !done.is_closed()
-                && let Ok(bytes) = client.reader.read_in_stream(span, &replicas, seed).await
+                && let Ok(bytes) = client.reader.read(span, &replicas, true).await
                 && bytes.len() as u64 == span.length
             {
                 let _ = done.send(bytes);

@@ -10,7 +10,7 @@ async fn a_bad_replica_is_passed_over_and_reported() {
         let content = Bytes::from(vec![5; 700_000]);
         let attr = cluster.put_small(&root(), ask("f"), content.clone(), None, false).await.unwrap();
         *datanodes[0].fault.lock() = fault;
-        // Replicas are tried in random order: sooner or later the bad one comes first.
+        // Each client tries the replicas in an order of its own: sooner or later the bad one comes first.
         for reader in 0.. {
             assert!(reader < 100, "no client reports the replica: {fault:?}");
             assert!(seen_by_others(&group, attr.inode).await == content, "{fault:?}");
@@ -54,7 +54,7 @@ async fn a_replica_that_stalls_does_not_hold_up_a_read() {
     let file = cluster.open(&root(), attr);
     for frozen in [0, 1] {
         *datanodes[frozen].fault.lock() = FaultMode::Frozen;
-        // At first, replicas are read in random order, so some of these reads meet the one that stalls.
+        // One of the two is the replica that this client reads first.
         for _ in 0..40 {
             assert!(file.read_at(0, content.len()).await.unwrap() == content);
         }

@@ -1,6 +1,6 @@
 //! Large files, which are written to several datanodes at once and read from them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::*;
 use crate::data_path::write::LaneKey;
@@ -241,7 +241,7 @@ async fn a_failed_read_ahead_is_repeated_and_a_stream_reads_nothing_past_its_ran
 }
 
 #[tokio::test]
-async fn a_stream_stays_with_one_replica_and_other_streams_use_the_others() {
+async fn a_stream_stays_with_one_replica() {
     let (group, datanodes) = cluster_of(&[FaultMode::Well; 3]).await;
     let content = content(24);
     let attr = group.client().await.put_small(&root(), ask("f"), content.clone(), None, false).await.unwrap();
@@ -253,10 +253,31 @@ async fn a_stream_stays_with_one_replica_and_other_streams_use_the_others() {
     // On a busy machine, a hedged read brings in one more.
     let used = reads(&datanodes).into_iter().filter(|&reads| reads > 0).count() as u64;
     assert!(used <= 1 + cluster.metrics().hedged_reads, "{:?}", reads(&datanodes));
+}
 
-    let (other, chunk) = (group.client().await, layout(&cluster, &file).await.chunks.remove(0));
-    let source = |seed| other.client().reader.stream_source(chunk.chunk, &chunk.replicas, seed).unwrap().0;
-    assert_eq!((0..100).map(source).collect::<BTreeSet<u32>>().len(), 3);
+#[tokio::test]
+async fn a_reader_prefers_a_recent_head_until_that_sends_it_away() {
+    let (group, datanodes) = cluster_of(&[FaultMode::Well; 3]).await;
+    let attr = group.client().await.put_small(&root(), ask("f"), content(1), None, false).await.unwrap();
+    let cluster = connect(&group, small_windows()).await;
+    let mut chunk = layout(&cluster, &cluster.open(&root(), attr)).await.chunks.remove(0);
+    let reader = &cluster.client().reader;
+    let span = crate::data_path::read::ChunkSpan { chunk: chunk.chunk, offset: 0, length: 10 };
+
+    chunk.replicas.iter_mut().for_each(|replica| replica.is_recent_head = false);
+    let by_lot = reader.first_source(chunk.chunk, &chunk.replicas).unwrap().0;
+    let head = chunk.replicas.iter_mut().find(|replica| replica.node != by_lot).unwrap();
+    head.is_recent_head = true;
+    // Alone, so that no hedged read makes it count as slow.
+    let head = [head.clone()];
+    let source = || reader.first_source(chunk.chunk, &chunk.replicas).unwrap().0;
+
+    reader.read(span, &head, true).await.unwrap();
+    assert_eq!(source(), head[0].node);
+
+    datanodes.iter().for_each(|datanode| *datanode.fault.lock() = FaultMode::Crowded);
+    reader.read(span, &head, true).await.unwrap();
+    assert_eq!(source(), by_lot);
 }
 
 /// Returns a file of 24 runs on one datanode, opened as by a mount. A step of its window is a quarter of a run.
