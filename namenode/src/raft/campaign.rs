@@ -108,10 +108,10 @@ impl Timing {
         });
 
         let end = match silence {
-            Some(silence) => Some(silence.noticed + self.patience.saturating_sub(self.lease)),
-            None => heard.map(|heard| heard + self.lease),
+            Some(silence) => not_before.max(silence.noticed + self.patience.saturating_sub(self.lease)),
+            // Also during a postponement, so that a silence is noticed when it begins.
+            None => heard.map_or(not_before, |heard| heard + self.lease),
         };
-        let end = end.map_or(not_before, |end| end.max(not_before));
         if end <= self.now { Permission::Allowed } else { Permission::NotBefore(end) }
     }
 
@@ -173,6 +173,16 @@ mod tests {
     #[test]
     fn a_long_lease_adds_no_patience() {
         assert_eq!(first_campaign(3_000, &[0..500, 500..1_001], 0..0), 1_000 + 3_000);
+    }
+
+    #[test]
+    fn a_postponement_does_not_delay_the_notice_of_a_silence() {
+        let heard = Instant::now();
+        let timing = Timing { now: heard + PATIENCE / 8, lease: PATIENCE / 4, patience: PATIENCE };
+
+        let permission = timing.decide(&mut None, Some(heard), heard + PATIENCE);
+
+        assert_eq!(timing.next_check(permission), heard + timing.lease);
     }
 
     #[test]
