@@ -56,7 +56,7 @@ async fn age(setup: &Setup, name: &str) -> Result<()> {
     let reader = connect().await?;
     let found = open(&reader, name).await?.read_at(0, content.len() + 1).await?;
     let may_have_lost = first.sessions_lost() + second.sessions_lost() > 0
-        || setup.history.lone_datanode.load(Ordering::Relaxed);
+        || setup.history.chains_at_risk.load(Ordering::Relaxed);
     if found != content && !may_have_lost {
         let at = content.iter().zip(&found).take_while(|(written, read)| written == read).count();
         setup.history.violation(format!("{name}: a write is undone at byte {at}"));

@@ -225,7 +225,7 @@ impl DelegationWorkload {
         event!("{} is abandoned: {error}", self.name);
         // All datanodes with free space may be down, and a sync also reports losses in an earlier directory.
         let is_fault = matches!(error.code, ErrorCode::NoSpace | ErrorCode::SessionExpired)
-            || error.code == ErrorCode::Io && history.lone_datanode.load(Ordering::Relaxed)
+            || error.code == ErrorCode::Io && history.chains_at_risk.load(Ordering::Relaxed)
             || error.code.reaction() != cairn_proto::error::RetryAction::Fail;
         if !self.is_lost() && !is_fault {
             history.violation(format!("{}: {error}", self.name));

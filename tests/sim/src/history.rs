@@ -73,8 +73,9 @@ pub struct History {
     pub is_finalized: AtomicBool,
     /// A datanode's disk was full, so writes may have failed for lack of space.
     pub disk_full: AtomicBool,
-    /// Fewer than two datanodes worked at some time, so clients may have lost bytes that they had not synced.
-    pub lone_datanode: AtomicBool,
+    /// Clients may have lost bytes that they had not synced: fewer than two datanodes worked at some time, or as many as
+    /// a chain has have lost their memory, one after the other.
+    pub chains_at_risk: AtomicBool,
     /// Number of faults that may have cost bytes that were published and not synced.
     pub memory_losses: AtomicU64,
     /// Clients start no new operations.
@@ -113,7 +114,7 @@ impl History {
     /// Returns whether a client may have found no datanode for its bytes, or lost them with the datanodes. Then
     /// later changes go on without them.
     pub fn may_lack_datanodes(&self) -> bool {
-        [&self.disk_full, &self.lone_datanode].iter().any(|flag| flag.load(Ordering::Relaxed))
+        [&self.disk_full, &self.chains_at_risk].iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 
     /// Returns whether clients should stop.

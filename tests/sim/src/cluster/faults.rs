@@ -15,6 +15,9 @@ use crate::network::LinkSpeed;
 use crate::nodes::{datanode, namenode};
 use crate::plan::Fault;
 
+/// Number of datanodes that acknowledge a write with the default policy.
+const CHAIN_LENGTH: usize = 3;
+
 /// The end of a fault.
 #[derive(Debug, Clone)]
 pub(super) enum Recovery {
@@ -41,8 +44,8 @@ impl Cluster {
                 .any(|(_, recovery)| matches!(recovery, Recovery::Torn(torn) if *torn == id))
         };
         let working = self.datanodes().into_iter().filter(|id| self.machines.is_up(*id) && !is_torn(*id));
-        if working.count() < 2 {
-            self.history.lone_datanode.store(true, Ordering::Relaxed);
+        if working.count() < 2 || self.forgetful.len() >= CHAIN_LENGTH {
+            self.history.chains_at_risk.store(true, Ordering::Relaxed);
         }
     }
 
@@ -361,9 +364,9 @@ impl Cluster {
     /// Notes that a machine is about to lose what it has not synced. Published bytes outlive that on one datanode, unless
     /// no other has them.
     pub(super) fn note_forgetful(&mut self, id: Id) {
-        if self.plan.publishes && self.datanodes().contains(&id) {
+        if self.datanodes().contains(&id) {
             self.forgetful.insert(id);
-            if self.forgetful.len() > 1 || self.has_only_copy(id) {
+            if self.plan.publishes && (self.forgetful.len() > 1 || self.has_only_copy(id)) {
                 self.history.memory_losses.fetch_add(1, Ordering::Relaxed);
             }
         }

@@ -74,7 +74,7 @@ async fn run_kind(setup: &Setup, kind: usize) {
         }
         let history = &setup.history;
         is_intact &=
-            !history.disk_full.load(Ordering::Relaxed) && !history.lone_datanode.load(Ordering::Relaxed);
+            !history.disk_full.load(Ordering::Relaxed) && !history.chains_at_risk.load(Ordering::Relaxed);
         match ended {
             Ok(()) => event!("{name} has run"),
             Err(End::Unknown(error)) => event!("{name} is abandoned: {:?}", error.code),
