@@ -11,17 +11,22 @@ const MAX_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Backoff {
     next: Duration,
+    limit: Duration,
 }
 
 impl Backoff {
     pub(crate) fn new() -> Backoff {
-        Backoff { next: INITIAL_DELAY }
+        Backoff::up_to(MAX_DELAY)
     }
 
-    /// Returns the next pause: between half and all of a span that doubles up to half a second.
+    pub(crate) fn up_to(limit: Duration) -> Backoff {
+        Backoff { next: INITIAL_DELAY, limit }
+    }
+
+    /// Returns the next pause: between half and all of a span that doubles up to the limit.
     pub(crate) fn pause(&mut self) -> Duration {
         let span = self.next;
-        self.next = (span * 2).min(MAX_DELAY);
+        self.next = (span * 2).min(self.limit);
         span.mul_f64(rand::rng().random_range(0.5..=1.0))
     }
 }

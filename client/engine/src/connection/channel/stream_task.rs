@@ -41,6 +41,9 @@ const CALLS_AT_ONCE: usize = 512;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for a namenode to accept the stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum pause between two attempts to open the stream. A new leader answers no change for its first 440 ms, and a
+/// client has found it by then.
+const MAX_RECONNECT_PAUSE: Duration = Duration::from_millis(300);
 /// Maximum number of batches queued for the connection.
 const MAX_QUEUED_BATCHES: usize = 2;
 /// Interval of messages that only report released chunks and closed files.
@@ -121,7 +124,7 @@ impl StreamTask {
 
     pub(super) async fn run(mut self) {
         let mut target = self.shared.namenodes.leader();
-        let mut backoff = Backoff::new();
+        let mut backoff = Backoff::up_to(MAX_RECONNECT_PAUSE);
         // Kept, because namenodes no longer know the certificate after a rotation of the authority.
         let mut revocation = None;
         loop {
@@ -145,7 +148,7 @@ impl StreamTask {
                         StreamEnd::Lost(hint) => target = hint,
                     }
                     if opened.elapsed() > Duration::from_secs(1) {
-                        backoff = Backoff::new();
+                        backoff = Backoff::up_to(MAX_RECONNECT_PAUSE);
                     }
                 }
                 Err(error) => {
