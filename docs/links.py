@@ -20,8 +20,6 @@ DOCS = Path(__file__).resolve().parent
 INTERNALS = DOCS / "internals"
 # These pages address contributors, too, so they may link to both books.
 SHARED_PAGES = {DOCS / "README.md", DOCS.parent / "README.md", DOCS.parent / "CHANGELOG.md"}
-# Three remedies on this page still point to the protocols.
-SHARED_PAGES.add(DOCS / "health.md")
 FENCED = r"^ *```.*?^ *```"
 # Code is matched first, so that brackets in it are not taken for links.
 LINK = re.compile(FENCED + r"|`[^`]*`|\[(?P<text>[^\[\]]*)\]\((?P<target>[^):\s]+)\)", re.M | re.S)
