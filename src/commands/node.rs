@@ -25,7 +25,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Node {
     /// Copy the replicas of datanodes to others, so that the datanodes can be removed
     Decommission(WithConnection<Decommission>),
-    /// Remove permanently lost datanodes, and purge the files in the trash that are lost with them
+    /// Remove permanently lost datanodes, and give up the data in the trash that is lost with them
     Forget(WithConnection<Datanodes>),
     /// Pause the repair of datanodes' replicas for a planned downtime
     Maintenance(WithConnection<Maintenance>),
