@@ -3,7 +3,7 @@ check $BASE='HEAD':
     #!/usr/bin/env bash
     set -euo pipefail
     export CARGO_INCREMENTAL=1
-    tests=$(tests/gate/affected.py -- "$BASE")
+    tests=$(tests/scripts/affected.py -- "$BASE")
     cargo fmt --all -- --check
     if ! git diff --quiet "$BASE" -- '*.py' || [ -n "$(git ls-files --others --exclude-standard '*.py')" ]; then
         bench/compare/check.sh
@@ -17,7 +17,7 @@ test-times *NEXTEST_ARGUMENTS:
     #!/usr/bin/env bash
     export CAIRN_TEST_TIMES=$PWD/target/test-times.txt
     mkdir -p target && : >"$CAIRN_TEST_TIMES"
-    cargo nextest run --workspace --config "target.'cfg(unix)'.runner = 'tests/gate/timed.sh'" "$@"
+    cargo nextest run --workspace --config "target.'cfg(unix)'.runner = 'tests/scripts/timed.sh'" "$@"
     result=$?
     echo '  CPU s  wall s'
     awk '{ printf "%7.1f %7.1f  %s %s\n", $2 + $3, $1, $4, $5 }' "$CAIRN_TEST_TIMES" | sort -rn | sed -n 1,20p
@@ -45,7 +45,7 @@ verify-all: verify semver stress-tests
     just mutations
     just explore 1800
     just explore 1200 --doors
-    tests/upgrade.sh
+    tests/scripts/upgrade.sh
     just regressions
     just hosts
     just kernels
@@ -158,7 +158,7 @@ returns JOBS='1' SEEDS='0..50':
 
 # Whether the simulation finds mistakes: takes safeguards away, one at a time, and runs the gate's scenarios and seeds.
 mutations *NAMES:
-    tests/sim/mutations/check.sh {{NAMES}}
+    tests/simulation/mutations/check.sh {{NAMES}}
 
 # Generated programs on several real mounts, compared with a local disk (tests/explorer/). Needs /dev/fuse.
 explore SECONDS='300' *FLAGS:

@@ -1,4 +1,4 @@
-//! Namenodes of the release that `CAIRN_RELEASED` names, beside those of this build; `tests/upgrade.sh` runs it for each release.
+//! Namenodes of the release that `CAIRN_RELEASED` names, beside those of this build; `tests/scripts/upgrade.sh` runs it for each release.
 
 use std::path::PathBuf;
 

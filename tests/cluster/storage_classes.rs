@@ -216,7 +216,7 @@ fn program_of_0_3() -> Option<PathBuf> {
     String::from_utf8_lossy(&version).contains(" 0.3.0").then_some(program)
 }
 
-/// `tests/upgrade.sh` runs it.
+/// `tests/scripts/upgrade.sh` runs it.
 #[test]
 fn released_clients_work_and_a_released_datanode_has_no_class() {
     let Some(old) = program_of_0_3().filter(|_| !over_tls()) else {

@@ -1,4 +1,4 @@
-//! A rolling upgrade from a released program, which `CAIRN_RELEASED` names; `tests/upgrade.sh` runs it for each release.
+//! A rolling upgrade from a released program, which `CAIRN_RELEASED` names; `tests/scripts/upgrade.sh` runs it for each release.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -150,7 +150,8 @@ def provide_clients(selected: list[Journey], home: Path) -> dict[str, str]:
 def provide_programs(options: argparse.Namespace) -> None:
     try:
         if not options.old:
-            built = subprocess.run([ROOT / "tests/released.sh", LAST_RELEASE], stdout=subprocess.PIPE, text=True, check=True)
+            command = [str(ROOT / "tests/scripts/released.sh"), LAST_RELEASE]
+            built = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
             options.old = Path(built.stdout.strip())
         if not options.new:
             subprocess.run(

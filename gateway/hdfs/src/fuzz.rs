@@ -1,4 +1,4 @@
-//! The entry for the fuzzer in `tests/fuzz/`.
+//! The entry for the fuzzer in `tests/formats/fuzz/`.
 
 use bytes::Bytes;
 use cairn_gateway::kerberos::Protection::{Authentication, Integrity, Privacy};

@@ -1,6 +1,6 @@
 //! Mutates the corpus for `SECONDS` seconds, where no fuzzer is available: `cargo run -p cairn-formats
 //! --example fuzz_a_while -- SECONDS [TARGET] [FIRST]`. An input on which a target panics is saved in
-//! `tests/fuzz/corpus/TARGET`, where `cargo test` replays it.
+//! `tests/formats/fuzz/corpus/TARGET`, where `cargo test` replays it.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ fn main() {
     let seconds: u64 = args.next().and_then(|text| text.parse().ok()).unwrap_or(60);
     let only = args.next().filter(|name| name != "all");
     let first: u64 = args.next().and_then(|text| text.parse().ok()).unwrap_or(1 << 32);
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
     let chosen: Vec<_> =
         TARGETS.iter().filter(|target| only.as_ref().is_none_or(|name| name == target.name)).collect();
     let mut fell = false;

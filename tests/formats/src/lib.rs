@@ -1,6 +1,6 @@
 //! Tests of all formats: targets for a fuzzer, and the content of the golden files.
 //!
-//! `tests/fuzz/` runs [`TARGETS`] under `cargo fuzz`. `tests/corpus.rs` replays the corpus, with a round of
+//! `tests/formats/fuzz/` runs [`TARGETS`] under `cargo fuzz`. `tests/corpus.rs` replays the corpus, with a round of
 //! mutations, in `cargo test`. `examples/fuzz_a_while.rs` mutates the corpus for any length of time without a
 //! fuzzer.
 

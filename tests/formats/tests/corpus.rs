@@ -10,7 +10,7 @@ const ROUNDS: u64 = 100;
 
 #[test]
 fn no_target_falls_over_its_corpus() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
     for target in TARGETS {
         let mut seeds: Vec<(String, Vec<u8>)> = fs::read_dir(root.join(target.name))
             .unwrap_or_else(|error| panic!("corpus of {}: {error}", target.name))

@@ -36,8 +36,8 @@ USE_ALL_PARTS = {"explorer", "install", "readme", "tutorial"}
 STANDALONE = {"cairn-formats", "cairn-scale", "cairn-sim"}
 # `cargo test` runs nothing of these, unless a source file reads them.
 NOT_COMPILED = re.compile(
-    r"(docs|deploy|bench|\.ci|\.github|tests/(conformance|gate|hosts|kernels|regressions))/.*"
-    r"|[^/]*\.md|tests/(released|upgrade)\.sh|justfile|LICENSE|\.gitignore|(book|clippy|deny|rustfmt)\.toml"
+    r"(docs|deploy|bench|\.ci|\.github|tests/(conformance|hosts|kernels|regressions|scripts))/.*"
+    r"|[^/]*\.md|justfile|LICENSE|\.gitignore|(book|clippy|deny|rustfmt)\.toml"
 )
 
 
@@ -121,8 +121,6 @@ def for_path(workspace: Workspace, path: str) -> set[str]:
         return for_cluster_module(workspace, cluster_module(path))
     if path.startswith("tests/chaos/"):
         return {"binary(chaos)"} | cluster_tests(workspace.cluster_modules_with(r"\.\./chaos/"))
-    if path.startswith("tests/simulation/"):
-        return {"binary(simulation)"}
     if NOT_COMPILED.fullmatch(path):
         return for_readers(workspace, path)
     return {ALL}

@@ -10,11 +10,11 @@ for program do
     shift
     set -- "$@" "$(realpath "$program")"
 done
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 if [ $# = 0 ]; then
     for commit in $releases; do
-        program=$(tests/released.sh "$commit")
+        program=$(tests/scripts/released.sh "$commit")
         set -- "$@" "$program"
     done
 fi

@@ -2,7 +2,7 @@
 # released.sh COMMIT: prints the path of a release's program. It is built once from its commit, below target/released/.
 set -eu
 commit=$1
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 built=$(realpath -m "${CARGO_TARGET_DIR:-target}/released")
 dir=$built/$commit
 

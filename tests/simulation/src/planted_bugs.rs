@@ -1,4 +1,4 @@
-//! Checks that the patches in `tests/sim/mutations`, which plant bugs, still apply. Otherwise only `just mutations`
+//! Checks that the patches in `tests/simulation/mutations`, which plant bugs, still apply. Otherwise only `just mutations`
 //! would notice.
 
 use std::fs;

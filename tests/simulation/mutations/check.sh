@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Checks that the simulation finds planted bugs. Each patch in this directory removes a safeguard. The script applies one
 # patch at a time to a separate worktree, builds it, and runs the scenarios and seeds of the gate until one fails. It fails
-# if they miss a patch: that one needs a scenario (tests/sim/src/scenarios/).
+# if they miss a patch: that one needs a scenario (tests/simulation/src/scenarios/).
 #
-#   tests/sim/mutations/check.sh [NAME...]     SEEDS=2000: that many seeds instead of the gate     JOBS=2: parallel runs
+#   tests/simulation/mutations/check.sh [NAME...]     SEEDS=2000: that many seeds instead of the gate     JOBS=2: parallel runs
 set -euo pipefail
 
 root=$(git -C "$(dirname "$0")" rev-parse --show-toplevel)
-here=$root/tests/sim/mutations
+here=$root/tests/simulation/mutations
 jobs=${JOBS:-$(nproc)} runs=(--gate)
 if [ -n "${SEEDS:-}" ]; then runs=(--seeds "0..$SEEDS"); fi
 # The same directory for all patches, so that crates without a patch are built once.

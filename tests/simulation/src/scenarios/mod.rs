@@ -2,7 +2,7 @@
 //!
 //! A script runs on three namenodes and three datanodes, with no other clients or faults. A seed still decides latencies,
 //! elections and what a power failure spares, and every change of the code shifts its choices. So a script has to pass
-//! with any seed, and to fail with any seed once its safeguard is removed (`tests/sim/mutations/`).
+//! with any seed, and to fail with any seed once its safeguard is removed (`tests/simulation/mutations/`).
 
 use std::panic::Location;
 use std::time::Duration;
