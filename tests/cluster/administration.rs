@@ -92,7 +92,7 @@ fn a_datanode_may_be_stopped_while_others_have_its_chunks() {
 
 #[test]
 fn a_mount_is_listed_with_its_directory() {
-    if !crate::mounting::can_mount() {
+    if !crate::one_mount::can_mount() {
         return;
     }
     let point = tempfile::tempdir().expect("a mount point");

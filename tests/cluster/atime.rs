@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::mount_command::mount_helper;
-use crate::mounting::{mounted, unmount};
+use crate::one_mount::{mounted, unmount};
 use crate::support::text;
 
 /// Returns the access time and the modification time, in nanoseconds.

@@ -10,7 +10,7 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, digests, make_file, make_tree, text};
 
 /// Chunks of one MiB, so that a small data set has many, and a short grace period for garbage.

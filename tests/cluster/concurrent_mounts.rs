@@ -17,7 +17,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat::Mode;
 
 use crate::mount_command::mount_helper;
-use crate::mounting::unmount;
+use crate::one_mount::unmount;
 use crate::two_mounts::TwoMounts;
 
 /// Long enough that no session expires on a busy machine.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::isolation::become_cluster_root;
-use crate::mounting::{can_mount, unmount};
+use crate::one_mount::{can_mount, unmount};
 use crate::prerequisites::missing;
 use crate::support::{Cluster, digests, make_tree, text};
 use crate::two_mounts::{MountPoint, open};

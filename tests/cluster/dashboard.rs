@@ -9,7 +9,7 @@ use cairn_proto::version::VERSION;
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
-use crate::http::{get, servers};
+use crate::http_client::{get, servers};
 use crate::support::{Cluster, Killed, make_file, text};
 use crate::wait::wait_for;
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use crate::http::{metrics, servers};
+use crate::http_client::{metrics, servers};
 use crate::two_mounts::TwoMounts;
 
 /// Long enough that no session expires on a busy machine.

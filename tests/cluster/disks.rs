@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use serde_json::Value;
 
 use crate::faulty_disk::{Faults, FaultyDisk, Moved};
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, Killed, all_reachable, digests, make_tree, text};
 
 /// A separate datanode with one healthy data directory and one that can be made to fail. Killed when dropped.

@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, digest, digests, make_file, make_tree, text};
 use crate::two_mounts::MountPoint;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_explorer::doors::{self, Doors};
 use cairn_explorer::{Explorer, Program, Settings, generate, idiom_names};
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 
 /// Number of generated programs; `just explore` runs many more.
 const SEEDS: u64 = 16;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
+use crate::http_client::total;
 use crate::prerequisites::is_installed;
-use crate::read_ahead::total;
 use crate::succession::{assert_eio, assert_fails_for_good};
 use crate::two_mounts::{TwoMounts, open};
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::hdfs::web::Web;
 use crate::isolation::become_cluster_root;
-use crate::mounting::{can_mount, unmount};
+use crate::one_mount::{can_mount, unmount};
 use crate::s3::client::S3;
 use crate::support::{Cluster, text};
 

@@ -12,7 +12,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
 use crate::mapped::Mapping;
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{open, wait_until};
 

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::mounting::{mounted, unmount};
+use crate::one_mount::{mounted, unmount};
 use crate::support::{Cluster, text};
 
 /// A buffer for the largest handle, after the two fields of `struct file_handle`.

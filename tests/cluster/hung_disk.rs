@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::faulty_disk::Moved;
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, all_reachable, digests, make_tree, text};
 
 /// Checks that `path` in the cluster has the same content as `tree`.

@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::succession::{accept_loss, assert_eio};
 use crate::support::{Cluster, text};
 use crate::two_mounts::{TIMEOUT, TwoMounts, open};

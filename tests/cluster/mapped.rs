@@ -9,7 +9,7 @@ use std::ptr;
 
 use nix::fcntl::{Flock, FlockArg};
 
-use crate::mounting::{mounted, unmount};
+use crate::one_mount::{mounted, unmount};
 use crate::support::{Cluster, text};
 use crate::two_mounts::{TwoMounts, open};
 

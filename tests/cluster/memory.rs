@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::mounting::mounted;
+use crate::one_mount::mounted;
 use crate::support::memory_of;
 
 /// Maximum private memory of a mount in this test, in bytes: 64 MiB of written data, 32 MiB of layouts, 40 MiB of

@@ -10,13 +10,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
 use serde_json::Value;
 
-use crate::http::{metrics, servers};
-use crate::mounting::can_mount;
+use crate::http_client::{metrics, servers};
+use crate::one_mount::can_mount;
 use crate::raw_connection::use_certificate;
-use crate::read_ahead::Mounted;
 use crate::snapshot_reads::{make_files, with_few_requests};
 use crate::support::{Cluster, Killed, digests, make_file, make_tree, text};
-use crate::two_mounts::MountPoint;
+use crate::two_mounts::{MountPoint, Mounted};
 
 const SMALL: [&str; 4] = ["--namenodes", "1", "--datanodes", "3"];
 

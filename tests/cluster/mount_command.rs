@@ -11,7 +11,7 @@ use std::process::{Command, Output};
 
 use nix::unistd::Pid;
 
-use crate::mounting::{can_mount, unmount};
+use crate::one_mount::{can_mount, unmount};
 use crate::prerequisites::is_installed;
 use crate::support::{Cluster, copy_program, over_tls, text};
 use crate::two_mounts::wait_until;

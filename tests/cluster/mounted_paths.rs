@@ -6,7 +6,7 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::mounting::{mounted, unmount};
+use crate::one_mount::{mounted, unmount};
 use crate::support::text;
 
 #[test]

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::mounting::{mounted, unmount};
+use crate::one_mount::{mounted, unmount};
 use crate::prerequisites::is_installed;
 use crate::support::text;
 

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::loop_disk::{Format, LoopDisk};
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, text};
 
 /// Longer than a mount delays the commit of written data.

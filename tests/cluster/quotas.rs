@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 
-use crate::http::{metrics, servers};
-use crate::mounting::mounted;
+use crate::http_client::{metrics, servers};
+use crate::one_mount::mounted;
 use crate::support::{Cluster, Killed, make_file, text};
 use crate::two_mounts::{TwoMounts, wait_until};
 

@@ -11,7 +11,7 @@ use nix::unistd::{Whence, lseek};
 
 use serde_json::Value;
 
-use crate::mounting::mounted;
+use crate::one_mount::mounted;
 use crate::support::{Cluster, make_file};
 
 const MIB: usize = 1 << 20;

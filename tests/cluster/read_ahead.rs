@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use rustix::fs::{XattrFlags, getxattr, listxattr, setxattr};
 use rustix::io::Errno;
 
-use crate::http::{metrics, servers};
-use crate::mounting::can_mount;
+use crate::http_client::total;
+use crate::one_mount::can_mount;
 use crate::prerequisites::is_installed;
 use crate::raw_connection::use_certificate;
 use crate::support::{Cluster, Killed, text};
-use crate::two_mounts::{MountPoint, TIMEOUT, TwoMounts, detach, open};
+use crate::two_mounts::{MountPoint, Mounted, TIMEOUT, TwoMounts, open};
 
 const FILE_BYTES: usize = 3000;
 
@@ -26,13 +26,6 @@ fn content(number: usize) -> Vec<u8> {
 fn write_files(directory: &Path, count: usize) {
     fs::create_dir(directory).unwrap();
     (0..count).for_each(|number| fs::write(directory.join(format!("{number:03}")), content(number)).unwrap());
-}
-
-/// Returns the sum of all series of all nodes that begin with one of the names.
-pub fn total(cluster: &Cluster, names: &[&str]) -> usize {
-    let series = servers(cluster).into_values().flat_map(|address| metrics(&address));
-    let wanted = series.filter(|(series, _)| names.iter().any(|name| series.starts_with(name)));
-    wanted.map(|(_, value)| value as usize).sum()
 }
 
 #[test]
@@ -148,15 +141,6 @@ fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
         assert!(list_of(&read).contains(entry), "before a listing");
         assert_eq!(fs::read_dir(&read).unwrap().count(), FILES + 2);
         assert_eq!(list_of(&read), list_of(&written));
-    }
-}
-
-/// Removes a mount, also after a panic.
-pub struct Mounted(pub MountPoint);
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        detach(&self.0);
     }
 }
 

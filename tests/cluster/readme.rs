@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::digests;
 use crate::wait::wait_for;
 

@@ -15,8 +15,8 @@ use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use serde_json::Value;
 
-use crate::http::{metrics, servers};
-use crate::mounting::can_mount;
+use crate::http_client::{metrics, servers};
+use crate::one_mount::can_mount;
 use crate::s3::client::S3;
 use crate::storage_classes::wait_for_replicas;
 use crate::support::{Cluster, all_reachable, make_file, text};

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use crate::read_ahead::total;
+use crate::http_client::total;
 use crate::two_mounts::TwoMounts;
 
 const PIECE: usize = 64 << 10;

@@ -9,7 +9,7 @@ use std::thread;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::read_ahead::total;
+use crate::http_client::total;
 use crate::two_mounts::TwoMounts;
 
 const SIZE: usize = (4 << 20) + 100;

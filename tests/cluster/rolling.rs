@@ -8,7 +8,7 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::mounting::mounted_for_failover;
+use crate::one_mount::mounted_for_failover;
 use crate::support::{Cluster, digest, make_file, text, voters};
 
 type Work = fn(&Path, u64) -> std::io::Result<()>;

@@ -14,7 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::isolation::INIT;
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::prerequisites::{is_installed, missing};
 use crate::support::{Cluster, Killed, digest, make_file, text};
 use crate::two_mounts::wait_until;

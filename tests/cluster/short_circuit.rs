@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::damage::replica_files;
-use crate::http::{metrics, servers};
+use crate::http_client::{metrics, servers};
 use crate::support::{Cluster, digest, digests, make_file, make_tree, text};
 use crate::two_mounts::TwoMounts;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::mounting::mounted_with;
+use crate::one_mount::mounted_with;
 use crate::support::Cluster;
 use crate::wait::wait_for;
 

@@ -4,11 +4,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::mounting::can_mount;
+use crate::http_client::total;
+use crate::one_mount::can_mount;
 use crate::raw_connection::use_certificate;
-use crate::read_ahead::{Mounted, total};
 use crate::support::{Cluster, digests, make_file, text};
-use crate::two_mounts::{MountPoint, TwoMounts, wait_until};
+use crate::two_mounts::{MountPoint, Mounted, TwoMounts, wait_until};
 
 const FILES: usize = 200;
 const FILE_BYTES: usize = 4096;

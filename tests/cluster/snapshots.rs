@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::isolation::become_cluster_root;
-use crate::mounting::mounted_for_failover;
+use crate::one_mount::mounted_for_failover;
 use crate::support::{Cluster, digest, digests, keep_checking, make_file, make_tree, text};
 use crate::two_mounts::TwoMounts;
 

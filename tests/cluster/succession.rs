@@ -15,7 +15,7 @@ use cairn_host::sd_notify::Stored;
 
 use crate::coherence::as_user;
 use crate::kernel_caches::Mapping;
-use crate::mounting::{can_mount, unmount};
+use crate::one_mount::{can_mount, unmount};
 use crate::prerequisites::has_linux;
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, open, wait_until};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::prerequisites::is_installed;
 use crate::readme::NewUser;
 use crate::wait::wait_for;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, text};
 
 /// Time after which a test fails if an expected state has not been reached.
@@ -34,6 +34,15 @@ impl Deref for MountPoint {
 impl Drop for MountPoint {
     fn drop(&mut self) {
         let _ = fs::remove_dir(&self.0);
+    }
+}
+
+/// Removes a mount, also after a panic.
+pub struct Mounted(pub MountPoint);
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        detach(&self.0);
     }
 }
 

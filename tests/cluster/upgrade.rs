@@ -8,7 +8,7 @@ use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use serde_json::Value;
 
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::rolling::under_load;
 use crate::support::{Cluster, all_reachable, digests, make_tree, text};
 

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::http::{metrics, servers};
+use crate::http_client::{metrics, servers};
 use crate::s3::client::S3;
 use crate::support::{Cluster, Killed, make_file, text};
 
@@ -88,7 +88,7 @@ fn the_users_of_a_mount_are_counted_and_their_files_summed_up() {
     if !nix::unistd::geteuid().is_root() {
         return eprintln!("skipped: only root can act as somebody else");
     }
-    if !crate::mounting::can_mount() {
+    if !crate::one_mount::can_mount() {
         return;
     }
     let point = tempfile::tempdir().expect("a mount point");

@@ -23,7 +23,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::mounting::mounted;
+use crate::one_mount::mounted;
 use crate::support::{Cluster, digest, digests, make_file, make_tree, over_tls, text};
 
 /// Returns a cluster with one namenode and one datanode.

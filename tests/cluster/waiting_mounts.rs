@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::mounting::mounted_with;
+use crate::one_mount::mounted_with;
 use crate::support::{Cluster, Killed, copy_directory, text};
 use crate::two_mounts::{TwoMounts, wait_until};
 

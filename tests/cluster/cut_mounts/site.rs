@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::isolation::has_own_network;
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::prerequisites::{is_installed, missing};
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, detach, wait_until};

@@ -19,7 +19,7 @@ use cairn_hdfs::proto::{
 use nix::unistd::{User, geteuid};
 
 use super::client::{Exception, Gateway, RpcClient, cluster_with_gateway};
-use crate::http::{metrics, servers};
+use crate::http_client::{metrics, servers};
 use crate::support::{Cluster, make_tree, text};
 
 /// HDFS's value for a quota that stays as it is.

@@ -13,7 +13,7 @@ use cairn_hdfs::proto::{
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::client::{CLIENT_PROTOCOL, GREETING, Gateway, RpcClient, cluster_with_gateway};
-use crate::http::{metrics, servers};
+use crate::http_client::{metrics, servers};
 use crate::support::{Cluster, text};
 
 fn mkdirs(src: &str) -> MkdirsRequest {

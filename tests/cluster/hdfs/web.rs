@@ -378,7 +378,7 @@ fn answer_over_tls(tls: &Tls, address: &str, url: &str) -> String {
 
 #[test]
 fn a_partly_overwritten_file_cannot_be_opened() {
-    let Some((cluster, point)) = crate::mounting::mounted() else { return };
+    let Some((cluster, point)) = crate::one_mount::mounted() else { return };
     let web = Web::start(&cluster, "root");
     std::fs::write(point.join("f"), [0; 8192]).unwrap();
     let mut file = std::fs::File::options().write(true).open(point.join("f")).unwrap();

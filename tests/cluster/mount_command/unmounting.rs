@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 
 use super::{kill_server, mount, mounted_with, server_of};
 use crate::mapped::Mapping;
-use crate::mounting::{can_mount, unmount};
+use crate::one_mount::{can_mount, unmount};
 use crate::support::{Cluster, Killed, keep_checking, text};
 use crate::two_mounts::wait_until;
 

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use super::client::S3;
 use crate::isolation::become_cluster_root;
-use crate::mounting::mounted;
+use crate::one_mount::mounted;
 
 /// More than the buffers between the gateway and its client hold.
 const LENGTH: u64 = 128 << 20;

@@ -129,7 +129,7 @@ fn writes_to_an_open_file_are_stored_after_it_has_become_private() {
 #[test]
 fn only_the_open_descriptors_of_a_users_mount_outlast_a_chmod_also_after_a_restart() {
     use std::os::unix::fs::FileExt;
-    if !crate::mounting::can_mount() || !nix::unistd::geteuid().is_root() {
+    if !crate::one_mount::can_mount() || !nix::unistd::geteuid().is_root() {
         return;
     }
     let cluster = super::secure();
@@ -158,7 +158,7 @@ fn only_the_open_descriptors_of_a_users_mount_outlast_a_chmod_also_after_a_resta
 #[test]
 fn an_acl_denies_new_descriptors_of_an_open_file_on_a_users_mount() {
     use crate::two_mounts::{MountPoint, open};
-    if !crate::mounting::can_mount()
+    if !crate::one_mount::can_mount()
         || !nix::unistd::geteuid().is_root()
         || !crate::prerequisites::is_installed("setfacl")
     {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::mounting::mounted_with;
+use crate::one_mount::mounted_with;
 use crate::prerequisites::is_installed;
 use crate::s3::client::S3;
 use crate::support::{Cluster, digest, digests, make_file, make_tree, text};

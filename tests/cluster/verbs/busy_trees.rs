@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use cairn_explorer::{Copies, Origin, Settings};
 
 use super::random_trees::seeds;
-use crate::mounting::{can_mount, mounted};
+use crate::one_mount::{can_mount, mounted};
 use crate::support::text;
 use crate::two_mounts::TwoMounts;
 

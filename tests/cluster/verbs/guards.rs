@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::isolation::become_cluster_root;
-use crate::mounting::can_mount;
+use crate::one_mount::can_mount;
 use crate::support::{Cluster, text};
 
 const SMALL: [&str; 6] = ["--namenodes", "1", "--datanodes", "1", "--replication", "1"];

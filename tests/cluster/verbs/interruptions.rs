@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::small;
-use crate::mounting::mounted;
+use crate::one_mount::mounted;
 use crate::support::{Cluster, Killed, make_file, text};
 
 fn start(cluster: &Cluster, args: &[&str]) -> Killed {

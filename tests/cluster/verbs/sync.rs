@@ -270,7 +270,7 @@ fn an_unchanged_entry_costs_no_request() {
     let certificate = Some(cluster.dir().join("ca/users/client")).filter(|dir| dir.exists());
     crate::raw_connection::use_certificate(certificate);
     let queries = || -> f64 {
-        let all = crate::http::metrics(&crate::http::servers(&cluster)["nn1"]).into_iter();
+        let all = crate::http_client::metrics(&crate::http_client::servers(&cluster)["nn1"]).into_iter();
         all.filter(|(name, _)| name.starts_with("cairn_namenode_query_duration_seconds_count"))
             .map(|it| it.1)
             .sum()

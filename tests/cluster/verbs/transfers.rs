@@ -11,7 +11,7 @@ use nix::unistd::{Pid, geteuid};
 
 use super::small;
 use crate::isolation::become_cluster_root;
-use crate::mounting::mounted;
+use crate::one_mount::mounted;
 use crate::support::{copy_program, digest, over_tls, text};
 
 #[test]
