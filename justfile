@@ -38,8 +38,8 @@ verify:
 # The gate and all long runs, before a release or when a larger piece of work is done. It takes hours, and needs root,
 # the whole history, and what the scripts in tests/conformance/ name.
 verify-all: verify semver stress-tests
-    CAIRN_CUT_SEEDS=0..30 cargo test --workspace --test cluster cut_mounts
-    CAIRN_COMPARE_SEEDS=0..300 cargo test --workspace --test cluster verbs::like_
+    CAIRN_CUT_SEEDS=0..30 cargo test --workspace --test cluster mount_failures::cut_mounts
+    CAIRN_COMPARE_SEEDS=0..300 cargo test --workspace --test cluster clients::verbs::like_
     just sim 0..2000 "$(nproc)"
     just returns "$(nproc)"
     just mutations
@@ -176,7 +176,7 @@ deny:
 # Takes screenshots of the dashboard into target/screenshots/, and renews the README's. Needs Chromium.
 screenshots:
     mkdir -p target/screenshots
-    CAIRN_SCREENSHOTS="$PWD/target/screenshots" cargo test --workspace --test cluster dashboard::a_user_kills
+    CAIRN_SCREENSHOTS="$PWD/target/screenshots" cargo test --workspace --test cluster monitoring::dashboard::a_user_kills
     cp target/screenshots/dashboard.png docs/images/
 
 # Checks the dependencies against the RustSec advisory database, which it downloads.

@@ -10,12 +10,12 @@ mod nemesis;
 mod network;
 mod nodes;
 #[allow(dead_code, reason = "these tests need no particular kernel")]
-#[path = "../cluster/prerequisites.rs"]
+#[path = "../cluster/support/prerequisites.rs"]
 mod prerequisites;
 mod profile;
 mod single_faults;
 mod test_env;
-#[path = "../cluster/wait.rs"]
+#[path = "../cluster/support/wait.rs"]
 mod wait;
 mod work;
 

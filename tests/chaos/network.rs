@@ -258,7 +258,7 @@ pub fn can_run() -> bool {
         Ok(()) => true,
         Err(error) => {
             let why = format!("needs root, /dev/fuse and iproute2 (ip, tc) for networks of its own: {error}");
-            crate::prerequisites::missing(&why);
+            super::prerequisites::missing(&why);
             false
         }
     }

@@ -13,12 +13,12 @@ unpacked=$target/kernels
 
 # Emulation is about 20 times slower, and the harness still allows a wait 90 s and a test 15 minutes. So these are few.
 default_filters=(
-    kernel_caches::a_write_behind_the_bytes_of_another_mount_leaves_no_zeros
-    kernel_caches::changed_pages_are_written_back_before_an_unlock
-    locking::locks_hold_across_mounts
-    mapped::a_lock_on_another_file_orders_stores_and_writes
-    mount_rules::
-    succession::replay::another_mount_waits_for_the_replay_and_sees_all_of_it
+    several_mounts::kernel_caches::a_write_behind_the_bytes_of_another_mount_leaves_no_zeros
+    several_mounts::kernel_caches::changed_pages_are_written_back_before_an_unlock
+    several_mounts::locking::locks_hold_across_mounts
+    mounts::mapped::a_lock_on_another_file_orders_stores_and_writes
+    mounts::mount_rules::
+    mount_failures::succession::replay::another_mount_waits_for_the_replay_and_sees_all_of_it
 )
 
 fail() {

@@ -31,7 +31,9 @@ OPTIONAL_PARTS = {
     "cairn-s3": "s3",
 }
 # These modules take their commands from the manual or from another crate, so their sources do not name what they use.
-USE_ALL_PARTS = {"explorer", "install", "readme", "tutorial"}
+USE_ALL_PARTS = {"operating::install", "operating::readme", "operating::tutorial", "several_mounts::explorer"}
+# Every test runs through `isolation`, and tests/chaos/ includes the last two.
+USED_BY_ALL = {"main", "support::isolation", "support::prerequisites", "support::wait"}
 # No cluster test runs these packages.
 STANDALONE = {"cairn-formats", "cairn-scale", "cairn-sim"}
 # `cargo test` runs nothing of these, unless a source file reads them.
@@ -60,7 +62,8 @@ class Workspace:
 
 
 def cluster_module(path: str) -> str:
-    return path.removeprefix(CLUSTER_TESTS).split("/")[0].removesuffix(".rs")
+    """Returns `faults::repair` for that file and those below it, and `faults::mod` for the folder's own file."""
+    return "::".join(path.removeprefix(CLUSTER_TESTS).removesuffix(".rs").split("/")[:2])
 
 
 def cluster_tests(modules: Iterable[str]) -> set[str]:
@@ -85,9 +88,9 @@ def for_cluster_module(workspace: Workspace, module: str) -> set[str]:
     found = {module}
     while found:
         modules |= found
-        found = workspace.cluster_modules_with(rf"\bcrate::(\{{[^;]*)?\b({'|'.join(found)})\b") - modules
-    # Every test runs through `isolation`, and tests/chaos/ includes some of these files.
-    if module in {"main", "isolation", "prerequisites", "wait"}:
+        names = "|".join(importable.split("::")[-1] for importable in found)
+        found = workspace.cluster_modules_with(rf"\b(crate|super)::(\w+::)?(\{{[^;]*)?\b({names})\b") - modules
+    if any(used in USED_BY_ALL or used.endswith("::mod") for used in modules):
         return {"binary(chaos)", "binary(cluster)"}
     return cluster_tests(modules)
 

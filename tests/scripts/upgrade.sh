@@ -1,5 +1,5 @@
 #!/bin/sh
-# upgrade.sh [PROGRAM...]: tests the rolling upgrade from each release to this tree (tests/cluster/upgrade.rs).
+# upgrade.sh [PROGRAM...]: tests the rolling upgrade from each release to this tree (tests/cluster/upgrades/upgrade.rs).
 # Without programs, each release is built once from its commit in this repository, below target/released/.
 set -eu
 releases="6729d0d48526b4afca6f006e448d54166babb972 d2358459244bdac0e164ae8f38a050be3289c13b c4d9b221f7fe5dd5e37f4c95dd972116f5600f5b
@@ -21,5 +21,6 @@ fi
 
 for program do
     echo "upgrade from $program"
-    CAIRN_RELEASED=$program cargo test --workspace --test cluster -- upgrade::a_released_cluster mixed_namenodes storage_classes::released
+    CAIRN_RELEASED=$program cargo test --workspace --test cluster -- \
+        upgrades::upgrade::a_released_cluster upgrades::mixed_namenodes space::storage_classes::released
 done

@@ -1,5 +1,5 @@
 //! Programs that were written against earlier releases of the library. The test is that they compile, so never adapt
-//! them to a change. `tests/cluster/library.rs` runs those that have a function `run`.
+//! them to a change. `tests/cluster/clients/library.rs` runs those that have a function `run`.
 
 #![allow(dead_code, deprecated)]
 

@@ -1,8 +1,8 @@
-//! The `#[test]` of `tests/cluster/`. `tests/cluster/isolation.rs` has the code that it calls.
+//! The `#[test]` of `tests/cluster/`. `tests/cluster/support/isolation.rs` has the code that it calls.
 
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
-/// Declares a test whose body runs through `crate::isolation::run`.
+/// Declares a test whose body runs through `crate::support::isolation::run`.
 ///
 /// The test of the function `NAME` is `NAME::long_suite`, because the harness selects tests only by their names. With
 /// `#[test(smoke)]` it is `NAME::smoke`, and so part of the quick suite.
@@ -23,7 +23,7 @@ pub fn test(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut test = code("#[::core::prelude::v1::test]");
     test.extend(attributes);
     test.extend(code(&format!(
-        "fn {suite}() {{ crate::isolation::run(concat!(module_path!(), \"::{suite}\"), super::{name}) }}"
+        "fn {suite}() {{ crate::support::isolation::run(concat!(module_path!(), \"::{suite}\"), super::{name}) }}"
     )));
 
     let mut items = TokenStream::from_iter(function);

@@ -1,0 +1,10 @@
+//! Setting a cluster up, changing its nodes and settings, and the commands in the manual that do so.
+
+mod administration;
+mod decommission;
+mod install;
+mod local;
+mod local_clusters;
+mod membership;
+mod readme;
+mod tutorial;

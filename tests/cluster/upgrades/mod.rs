@@ -1,0 +1,6 @@
+//! Rolling restarts, and the programs and stored clusters of earlier releases.
+
+mod mixed_namenodes;
+pub mod released;
+mod rolling;
+pub mod upgrade;
