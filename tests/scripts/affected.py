@@ -39,7 +39,7 @@ STANDALONE = {"cairn-formats", "cairn-scale", "cairn-sim"}
 # `cargo test` runs nothing of these, unless a source file reads them.
 NOT_COMPILED = re.compile(
     r"(docs|deploy|bench|\.ci|\.github|tests/(conformance|hosts|kernels|regressions|scripts))/.*"
-    r"|[^/]*\.md|justfile|LICENSE|\.gitignore|(book|clippy|deny|rustfmt)\.toml"
+    r"|(tests/)?[^/]*\.md|justfile|LICENSE|\.gitignore|(book|clippy|deny|rustfmt)\.toml"
 )
 
 
