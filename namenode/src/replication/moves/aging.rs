@@ -45,8 +45,7 @@ impl Reviews {
         // A chunk that keeps changing is always among the first, and must not starve the others.
         let (again, others): (Vec<u64>, Vec<u64>) = due.iter().partition(|chunk| self.batch.contains(*chunk));
 
-        // A review between two swaps could drop replicas that the files of the later one need.
-        let ready = others.into_iter().chain(again).filter(|chunk| !compactor.is_new_chunk(*chunk));
+        let ready = others.into_iter().chain(again).filter(|chunk| may_review(compactor, *chunk));
         self.batch = ready
             .filter(|&chunk| {
                 replicas.propose(Proposal { chunk, node: 0, change: Change::ReviewPolicy }, now_ms)
@@ -58,13 +57,25 @@ impl Reviews {
 }
 
 /// Has the policy of chunks derived again that may have lost their most demanding file.
-pub fn review_stale_policies(replicas: &mut Replicas, range: &ScannedRange, read: &Records, now_ms: u64) {
+pub fn review_stale_policies(
+    replicas: &mut Replicas,
+    compactor: &Compactor,
+    range: &ScannedRange,
+    read: &Records,
+    now_ms: u64,
+) {
     let stale = range.chunks(read).filter(|(_, chunk)| {
         chunk.policy_state() == PolicyState::Stale && chunk.state() == ChunkState::Sealed
     });
-    for (chunk, _) in stale.take(REVIEWS_PER_BATCH) {
+    let ready = stale.map(|(id, _)| id).filter(|id| may_review(compactor, *id));
+    for chunk in ready.take(REVIEWS_PER_BATCH) {
         replicas.propose(Proposal { chunk, node: 0, change: Change::ReviewPolicy }, now_ms);
     }
+}
+
+/// Not while a compaction fills the chunk: a review between two swaps could drop replicas that the files of the later one need.
+fn may_review(compactor: &Compactor, chunk: u64) -> bool {
+    !compactor.is_new_chunk(chunk)
 }
 
 /// Whether a review or a split may soon change the storage classes of a chunk. Until then, they may be those of one small file.

@@ -173,7 +173,7 @@ fn count(
             let problems = range.ids.iter().chain(parts).filter_map(|id| unqueued.remove(id)).collect();
             repair.queue.scanned(range.from, range.next, problems);
 
-            review_stale_policies(replicas, range, read, now.ms);
+            review_stale_policies(replicas, &space.compactor, range, read, now.ms);
         }
         Purpose::Purge => space.count_garbage(replicas, meta, GarbageKind::Dead, range, read, now),
         Purpose::Compaction => space.count_garbage(replicas, meta, GarbageKind::Sparse, range, read, now),

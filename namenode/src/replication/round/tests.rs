@@ -7,7 +7,7 @@ use cairn_planner::reconcile::InventoryDiff;
 use cairn_proto::ErrorCode;
 use cairn_proto::control::OrderResult;
 use cairn_proto::fs::{AdminState, ChunkState, Liveness};
-use cairn_proto::store::{Chunk, Stripe};
+use cairn_proto::store::{Chunk, PolicyState, Stripe};
 use tokio::sync::{mpsc, oneshot};
 
 use super::order_results::{order_done, proposal_done};
@@ -20,6 +20,7 @@ use crate::replication::datanodes::registry::Stream;
 use crate::replication::datanodes::replicas::BadReplicaCause;
 use crate::replication::scans::Source;
 use crate::replication::settings::Settings;
+use crate::replication::space::compaction::Compactor;
 
 #[test]
 fn a_deletion_waits_for_what_is_on_its_way_about_the_replica() {
@@ -396,4 +397,23 @@ fn a_stripe_is_dissolved_only_after_its_data_was_read() {
         let (mut leader, _guards) = full_cluster();
         assert_eq!(gives_up(&mut leader, &read, |chunk, _| damaged != Some(chunk)), damaged.is_none());
     }
+}
+
+#[test]
+fn a_stale_policy_is_reviewed_only_after_the_last_swap_into_its_chunk() {
+    let stale = Chunk { policy_state: PolicyState::Stale as i32, ..used_chunk(&[1, 2, 3], 3) };
+    let read = Records([9, 10].map(|id| (id, Some(stale.clone()))).into());
+    let range = ScannedRange { from: 0, next: 0, ids: vec![9, 10] };
+    let reviewed = |leader: &mut LeaderState| {
+        count(leader, Purpose::Repair, &range, &read, &mut BTreeMap::new(), Now::default());
+        let proposals = leader.replicas.proposals.outbox.drain(..);
+        Vec::from_iter(proposals.filter(|it| matches!(it.change, Change::ReviewPolicy)).map(|it| it.chunk))
+    };
+
+    let (mut leader, _guards) = leader();
+    leader.space.compactor = Compactor::filling(9);
+    assert_eq!(reviewed(&mut leader), [10]);
+
+    leader.space.compactor = Compactor::default();
+    assert_eq!(reviewed(&mut leader), [9]);
 }

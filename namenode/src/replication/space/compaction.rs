@@ -112,6 +112,12 @@ impl Run {
 }
 
 impl Compactor {
+    /// Returns a compactor that still moves extents into this chunk.
+    #[cfg(test)]
+    pub fn filling(chunk: u64) -> Compactor {
+        Compactor { new_chunks: [(chunk, 0)].into(), ..Compactor::default() }
+    }
+
     /// Whether the chunk is the new chunk of a run, which moves extents into it later.
     pub fn is_new_chunk(&self, chunk: u64) -> bool {
         self.new_chunks.contains_key(&chunk)
