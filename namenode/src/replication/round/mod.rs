@@ -47,7 +47,7 @@ pub fn end(leader: &mut LeaderState, mut read: Reading, answered: Vec<(u64, u32)
     // The records show the outcome of these operations, so they must not keep the jobs from deciding anew.
     settle(leader, &read, &answered, now.ms);
 
-    // All jobs see all records before any of them acts.
+    // What follows from one record, such as a purge, is proposed at once. Work that needs a budget waits until all are seen.
     evaluate_chunks(leader, &read, &answered, now);
     leader.space.continue_runs(&mut leader.replicas, &mut read, now.ms);
 
