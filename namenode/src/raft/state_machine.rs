@@ -52,7 +52,7 @@ impl Drop for StateMachine {
 /// State shared by the state machine and the checkpoint loop.
 #[derive(Debug, Default)]
 pub struct Checkpoints {
-    /// Grows at the start and at the end of each group of entries.
+    /// Grows at the start and at the end of each transaction.
     applied: AtomicU64,
 }
 
@@ -78,15 +78,14 @@ impl StateMachine {
         (machine, checkpoints)
     }
 
-    fn apply_group(&self, entries: &[Entry]) -> io::Result<Vec<Outcomes>> {
-        if entries.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.checkpoints.applied.fetch_add(1, Ordering::Relaxed);
+    /// Applies the first of `entries` in one transaction, and returns their outcomes.
+    fn apply_some(&self, entries: &[Entry]) -> io::Result<Vec<Outcomes>> {
+        let StateMachine { store, leases, required_level, observer, checkpoints, .. } = self;
+        checkpoints.applied.fetch_add(1, Ordering::Relaxed);
         // In place: the store gives up the worker if it has to wait.
-        let result = apply(&self.store, entries, &self.leases, &self.required_level, self.observer.as_ref());
-        // A checkpoint may have come between two transactions of the group.
-        self.checkpoints.applied.fetch_add(1, Ordering::Relaxed);
+        let result = apply_while_warm(store, entries, leases, required_level, observer.as_ref());
+        // A checkpoint may have come before the transaction began.
+        checkpoints.applied.fetch_add(1, Ordering::Relaxed);
         result.map_err(snapshot::other)
     }
 }
@@ -233,33 +232,32 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok((meta.last_log_id, meta.last_membership))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
+    async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
     where
         Strm: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut ended = false;
-        while !ended {
-            let mut group = Vec::new();
-            let mut responders = Vec::new();
-            // The replies of a cold store do not wait for later entries.
-            let most = if self.store.demand().is_cold() { 1 } else { GROUP_ENTRIES };
-            while group.len() < most && !ended {
-                match entries.next().await.transpose()? {
-                    Some((entry, responder)) => {
-                        group.push(entry);
-                        responders.push(responder);
-                    }
-                    None => ended = true,
-                }
+        let mut entries = entries.fuse();
+        let (mut group, mut responders) = (Vec::new(), Vec::new());
+        loop {
+            while group.len() < GROUP_ENTRIES
+                && let Some((entry, responder)) = entries.next().await.transpose()?
+            {
+                group.push(entry);
+                responders.push(responder);
             }
-            let outcomes = self.apply_group(&group)?;
-            for (responder, outcomes) in responders.into_iter().zip(outcomes) {
+            if group.is_empty() {
+                return Ok(());
+            }
+
+            // A transaction may end early. Its replies do not wait for the rest of the group.
+            let outcomes = self.apply_some(&group)?;
+            group.drain(..outcomes.len());
+            for (responder, outcomes) in responders.drain(..outcomes.len()).zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(outcomes);
                 }
             }
         }
-        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
