@@ -267,7 +267,7 @@ impl Chain {
         let window = write_config.window(round_trip);
         let ended = tokio::select! {
             ended = self.send(writer, allocator, window, write_config.idle) => ended,
-            error = self.receive(reader, counters) => Err(error),
+            error = self.receive(reader, counters, window) => Err(error),
             error = self.watch(&write_config, round_trip) => Err(error),
             error = self.tend_grant(allocator) => Err(error),
         };

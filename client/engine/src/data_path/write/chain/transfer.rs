@@ -36,30 +36,67 @@ pub(super) enum Step {
     Finished,
 }
 
+/// What the state of a chain asks of its sender. Unlike a [`Step`], it is not counted as sent yet.
+#[derive(PartialEq)]
+enum Due {
+    Append,
+    Sync,
+    LastSync,
+    Grant(GrantRequest),
+    Nothing,
+    End,
+}
+
 impl State {
     /// Returns whether appends wait to be sent, and their frame has room for more.
     fn has_partial_frame(&self) -> bool {
         (1..COALESCE_PARTS).contains(&self.unsent.len()) && self.taken - self.sent < COALESCE_BYTES as u64
     }
 
-    /// Returns false if [`Chain::step`] would wait, whatever has been acknowledged.
-    fn may_have_step(&self) -> bool {
-        self.finishing
-            || !self.unsent.is_empty()
-            || self.sync_wanted > self.sync_sent
-            || self.grant.as_ref().and_then(ChainGrant::unsent).is_some()
+    /// Decides what the sender does next, with at most `window` bytes unacknowledged.
+    fn due(&self, window: u64) -> Due {
+        if self.aborted {
+            return Due::End;
+        }
+        if self.is_sync_due() {
+            return Due::Sync;
+        }
+        if let Some(asked) = self.grant.as_ref().and_then(ChainGrant::unsent) {
+            return Due::Grant(asked);
+        }
+
+        let outstanding = self.sent - self.acked;
+        let fits = |piece: &Piece| outstanding == 0 || outstanding + piece.length() <= window;
+        if self.unsent.front().is_some_and(fits) {
+            return Due::Append;
+        }
+
+        let is_drained = self.unsent.is_empty() && self.unacked.is_empty() && self.sync_waiters.is_empty();
+        if !self.finishing || !is_drained {
+            return Due::Nothing;
+        }
+        // Without it, a datanode would have to be queried for what is on disk.
+        if self.sync_sent < self.sent {
+            return Due::LastSync;
+        }
+        if self.synced >= self.sent { Due::End } else { Due::Nothing }
     }
 
-    /// Counts a sync as sent if one is due, and returns the request that needs it. One sync at a time: requests that
-    /// arrive meanwhile share the next one.
-    fn begin_sync(&mut self) -> Option<RequestId> {
+    /// One sync at a time: requests that arrive meanwhile share the next one.
+    fn is_sync_due(&self) -> bool {
         let is_syncing = self.sync_sent > self.synced;
-        if is_syncing || self.sync_wanted <= self.sync_sent || self.sync_wanted > self.sent {
-            return None;
-        }
+        !is_syncing && self.sync_sent < self.sync_wanted && self.sync_wanted <= self.sent
+    }
+
+    /// Counts a sync as sent, and returns the request that needs it.
+    fn begin_sync(&mut self) -> RequestId {
         self.start_stall_timer();
         self.sync_sent = self.sent;
-        Some(self.sync_for)
+        self.sync_for
+    }
+
+    fn begin_sync_if_due(&mut self) -> Option<RequestId> {
+        self.is_sync_due().then(|| self.begin_sync())
     }
 }
 
@@ -82,7 +119,7 @@ impl Chain {
                     let append = request::Kind::Append(Append { offset, crcs, commits });
                     let mut frames = encode_frame(request, append, &parts).map_err(blame_head)?;
                     // Datanodes forward and acknowledge an append and its sync together if they arrive together.
-                    if let Some(request) = self.state().begin_sync() {
+                    if let Some(request) = self.state().begin_sync_if_due() {
                         frames.extend(encode_frame(request, SYNC, &[]).map_err(blame_head)?);
                     }
                     writer.send_encoded(&frames).await.map_err(blame_head)?;
@@ -112,34 +149,29 @@ impl Chain {
         }
     }
 
+    /// Takes what is due, and counts it as sent.
     pub(super) fn step(&self, window: u64) -> Step {
         let mut state = self.state();
-        if state.aborted {
-            return Step::Finished;
-        }
-        if let Some(request) = state.begin_sync() {
-            return Step::Sync(request);
-        }
-        if let Some(asked) = state.grant.as_ref().and_then(ChainGrant::unsent) {
-            state.start_stall_timer();
-            state.grant.iter_mut().for_each(ChainGrant::note_sent);
-            return Step::Grant(asked);
-        }
-        let outstanding = state.sent - state.acked;
-        let fits = |piece: &Piece| outstanding == 0 || outstanding + piece.length() <= window;
-        if !state.unsent.front().is_some_and(fits) {
-            let done = state.unsent.is_empty() && state.unacked.is_empty() && state.sync_waiters.is_empty();
-            if !state.finishing || !done {
-                return Step::Wait;
-            }
-            if state.sync_sent < state.sent {
-                // A last sync: otherwise a datanode would have to be queried for what is on disk.
+        match state.due(window) {
+            Due::Append => self.begin_append(&mut state),
+            Due::Sync => Step::Sync(state.begin_sync()),
+            Due::LastSync => {
                 state.sync_sent = state.sent;
                 state.progress = Some(Instant::now());
-                return Step::Sync(state.sync_for);
+                Step::Sync(state.sync_for)
             }
-            return if state.synced >= state.sent { Step::Finished } else { Step::Wait };
+            Due::Grant(asked) => {
+                state.start_stall_timer();
+                state.grant.iter_mut().for_each(ChainGrant::note_sent);
+                Step::Grant(asked)
+            }
+            Due::Nothing => Step::Wait,
+            Due::End => Step::Finished,
         }
+    }
+
+    /// Counts the waiting appends that fit into one frame as sent, and returns that frame.
+    fn begin_append(&self, state: &mut State) -> Step {
         let offset = state.sent;
         let request = state.unsent.front().map(Piece::request).unwrap_or_default();
         let (mut parts, mut commits) = (Vec::new(), Vec::new());
@@ -171,7 +203,12 @@ impl Chain {
         Step::Append(offset, request, parts, commits)
     }
 
-    pub(super) async fn receive(&self, mut reader: FrameReader, counters: &Counters) -> BlamedError {
+    pub(super) async fn receive(
+        &self,
+        mut reader: FrameReader,
+        counters: &Counters,
+        window: u64,
+    ) -> BlamedError {
         let head = self.head();
         loop {
             match reader.next().await {
@@ -179,7 +216,7 @@ impl Chain {
                     Ok(placed) => {
                         self.record_grant(ack.grant);
                         // The sender is a part of this task, and a task that wakes itself also wakes another thread.
-                        if self.state().may_have_step() {
+                        if self.state().due(window) != Due::Nothing {
                             self.wake.notify_one();
                         }
                         let bytes = placed.iter().map(Piece::length).sum();
