@@ -52,8 +52,8 @@ use descriptor::Descriptor;
 pub(crate) use inode::Inode;
 pub(crate) use parts::overlay::extents_in;
 pub use parts::overwrite_mark::{Author, Writer};
-use read_window::ReadWindow;
 pub(crate) use read_window::WindowBudget;
+use read_window::{Consumer, ReadWindow};
 pub(crate) use room::check_disks;
 pub(crate) use stream::stream;
 
@@ -183,10 +183,10 @@ impl File {
         }
     }
 
-    /// Declares that the reader has few reads in flight and does not know where it will stop, like a program on a mount. The
-    /// client then reads ahead of it sooner, and also from a datanode that is near.
+    /// Declares that the kernel reads through this descriptor, for a mount. It has few reads in flight and does not know where it
+    /// will stop, so the client reads ahead sooner, and also from a datanode that is near. It also repeats a failed read.
     pub fn read_ahead_eagerly(&self) {
-        self.window.make_eager();
+        self.window.set_consumer(Consumer::Kernel);
     }
 
     /// Reads `length` bytes, at most 64 MiB; fewer only at the end of the file.

@@ -36,8 +36,8 @@ impl Inode {
         // An older layout may lack replicas that repair has made since.
         let mut is_layout_new = false;
         let (given_up, begun) = (&self.client.reader.given_up, Instant::now());
-        // A mount's kernel repeats a read that has failed, so its program fails only after two waits.
-        let waits = if reader.window.is_eager() { 2 } else { 1 };
+        // Reads stop waiting for dead datanodes only once a program has seen an error for them.
+        let waits = reader.window.consumer().reads_per_error();
         let mut dead = Vec::new();
         loop {
             let planned = self.plan(offset, length);

@@ -41,6 +41,31 @@ const COMPUTED: u32 = 0;
 /// Time without reads after which a window gives up its memory, at the earliest.
 const IDLE: Duration = Duration::from_secs(10);
 
+/// Who takes the bytes of a descriptor.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Consumer {
+    /// A program, through the library.
+    #[default]
+    Program,
+    /// The kernel, for the programs on a mount.
+    Kernel,
+}
+
+impl Consumer {
+    /// Whether its window does all the reading ahead.
+    fn needs_eager_window(self) -> bool {
+        matches!(self, Consumer::Kernel)
+    }
+
+    /// Returns the number of reads that have to fail before a program sees the error. The kernel repeats a read once.
+    pub(super) fn reads_per_error(self) -> u32 {
+        match self {
+            Consumer::Program => 1,
+            Consumer::Kernel => 2,
+        }
+    }
+}
+
 /// The sizes of windows, in bytes, as multiples of [`crate::Config::read_ahead_bytes`].
 #[derive(Clone, Copy)]
 struct Sizes {
@@ -59,10 +84,10 @@ struct Sizes {
 }
 
 impl Sizes {
-    fn of(client: &Client, is_eager: bool) -> Sizes {
+    fn of(client: &Client, consumer: Consumer) -> Sizes {
         let base = client.config.read_ahead_bytes.min(u32::MAX as usize) as u64;
         let step = (base / 8).clamp(1, MAX_PAYLOAD as u64);
-        let (near, least) = if is_eager { (base, step / 4) } else { (0, base / 2) };
+        let (near, least) = if consumer.needs_eager_window() { (base, step / 4) } else { (0, base / 2) };
         Sizes { base, near, least, step, reach: 8 * base, memory: 16 * base }
     }
 
@@ -86,7 +111,7 @@ pub(super) struct ReadWindow {
 
 #[derive(Default)]
 struct State {
-    is_eager: bool,
+    consumer: Consumer,
     sequences: Sequences<Stream>,
     expiry: Option<Task<()>>,
 }
@@ -125,21 +150,19 @@ impl ReadWindow {
         Arc::new(ReadWindow { end, state: Mutex::default() })
     }
 
-    /// See [`File::read_ahead_eagerly`].
-    pub(super) fn make_eager(&self) {
-        self.state.lock().is_eager = true;
+    pub(super) fn set_consumer(&self, consumer: Consumer) {
+        self.state.lock().consumer = consumer;
     }
 
-    /// Whether this is the window of a mount's descriptor.
-    pub(super) fn is_eager(&self) -> bool {
-        self.state.lock().is_eager
+    pub(super) fn consumer(&self) -> Consumer {
+        self.state.lock().consumer
     }
 
     /// Records a read of `file`, and reads ahead of it if it is sequential.
     pub(super) fn advance(self: &Arc<ReadWindow>, file: &File, offset: u64, length: u64) {
         let (client, size) = (&file.inode.client, file.inode.state().kept().size);
-        let State { is_eager, sequences, expiry } = &mut *self.state.lock();
-        let sizes = Sizes::of(client, *is_eager);
+        let State { consumer, sequences, expiry } = &mut *self.state.lock();
+        let (sizes, is_eager) = (Sizes::of(client, *consumer), consumer.needs_eager_window());
         // Small files are read ahead with their neighbours.
         if size <= sizes.step / 2 {
             return;
@@ -148,7 +171,7 @@ impl ReadWindow {
         let reach =
             client.channel.traffic().read_ahead(file.user, sequence.reach().min(sizes.reach) as usize) as u64;
         let Some(direction) =
-            sequence.direction.filter(|it| reach > 0 && (*is_eager || *it == Direction::Forward))
+            sequence.direction.filter(|it| reach > 0 && (is_eager || *it == Direction::Forward))
         else {
             return;
         };
@@ -157,7 +180,7 @@ impl ReadWindow {
         let (start, end) = (sequence.start.min(size), sequence.end.min(size));
         let wanted = match direction {
             Direction::Forward => {
-                stream.keeps_taken = *is_eager && end < size;
+                stream.keeps_taken = is_eager && end < size;
                 let until = sizes.step_at(end + reach.max(sizes.step));
                 stream.move_forward(end..until.min(sequence.unread.end).min(self.end), sizes)
             }
