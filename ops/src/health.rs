@@ -90,7 +90,7 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         add(HealthCode::SafeMode, "safe mode: all changes are rejected".into());
     }
     if under_replicated(&repair) > 0 {
-        let mut text = format!("{} under-replicated", counted(under_replicated(&repair), "chunk"));
+        let mut text = under_replicated_text(&repair);
         if let Some(obstacle) = repair_obstacle(status) {
             text += &format!(": {obstacle}");
         }
@@ -154,11 +154,8 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
     for text in unmet_policies(status, usable) {
         add(HealthCode::PolicyUnmet, text);
     }
-    if fs.capacity > 0 && fs.available < fs.capacity / 20 {
-        add(HealthCode::SpaceLow, space_low(&fs, status));
-    } else if fs.capacity == 0 && status.datanodes.iter().any(|node| node.liveness() == Liveness::Live) {
-        let text = "no datanode has space for files: each leaves `reserve_bytes` of its disks free";
-        add(HealthCode::SpaceLow, text.into());
+    if let Some(lines) = lack_of_space(status) {
+        add(HealthCode::SpaceLow, lines.join("; "));
     }
     reasons.extend(crate::classes::reasons(status));
     reasons.extend(crate::disks::reasons(status));
@@ -172,6 +169,19 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         Some(_) => Health::Degraded,
     };
     HealthReport { health, reasons }
+}
+
+/// Returns the text of a reason in lines: what is wrong, and then each obstacle or detail.
+pub(crate) fn lines(status: &fs::ClusterStatus, reason: &Reason) -> Vec<String> {
+    match reason.code {
+        HealthCode::ChunksUnderReplicated => {
+            let mut lines = vec![under_replicated_text(&status.repair.unwrap_or_default())];
+            lines.extend(repair_obstacles(status));
+            lines
+        }
+        HealthCode::SpaceLow => lack_of_space(status).unwrap_or_default(),
+        _ => vec![reason.text.clone()],
+    }
 }
 
 /// Returns the datanodes that have the problem with this code; none if the code is not about single datanodes.
@@ -229,6 +239,10 @@ pub fn under_replicated(repair: &fs::RepairInfo) -> u64 {
     repair.under_replicated.saturating_sub(repair.missing)
 }
 
+fn under_replicated_text(repair: &fs::RepairInfo) -> String {
+    format!("{} under-replicated", counted(under_replicated(repair), "chunk"))
+}
+
 /// Describes a step of the leader's clock, if there was one.
 fn clock_step(seconds: i32) -> Option<Reason> {
     let way = if seconds < 0 { "back" } else { "forward" };
@@ -276,6 +290,11 @@ pub fn is_removed(status: &fs::ClusterStatus, node: &fs::DatanodeInfo) -> bool {
 
 /// Returns why repair cannot copy some of the chunks that lack replicas; `None` if it can copy all.
 pub fn repair_obstacle(status: &fs::ClusterStatus) -> Option<String> {
+    let obstacles = repair_obstacles(status);
+    (!obstacles.is_empty()).then(|| obstacles.join("; "))
+}
+
+fn repair_obstacles(status: &fs::ClusterStatus) -> Vec<String> {
     let repair = status.repair.unwrap_or_default();
     let mut obstacles = Vec::new();
     if repair.paused && repair.under_replicated + repair.decommissioning > 0 {
@@ -305,7 +324,7 @@ pub fn repair_obstacle(status: &fs::ClusterStatus) -> Option<String> {
             counted(repair.waiting, "chunk")
         ));
     }
-    (!obstacles.is_empty()).then(|| obstacles.join("; "))
+    obstacles
 }
 
 /// Describes a wait of the leader for a session.
@@ -348,27 +367,40 @@ pub(crate) fn is_mostly_snapshots(fs: &fs::FsStats) -> bool {
     fs.kept_bytes > fs.live_bytes.saturating_sub(trash_bytes(fs))
 }
 
+/// Describes the lack of space in lines; `None` if there is enough.
+fn lack_of_space(status: &fs::ClusterStatus) -> Option<Vec<String>> {
+    let fs = status.fs.clone().unwrap_or_default();
+    if fs.capacity > 0 {
+        return (fs.available < fs.capacity / 20).then(|| space_low(&fs, status));
+    }
+
+    let has_datanodes = status.datanodes.iter().any(|node| node.liveness() == Liveness::Live);
+    let text = "no datanode has space for files: each leaves `reserve_bytes` of its disks free";
+    has_datanodes.then(|| vec![text.into()])
+}
+
 /// Describes how much space is left, and what occupies the rest apart from files.
-fn space_low(fs: &fs::FsStats, status: &fs::ClusterStatus) -> String {
+fn space_low(fs: &fs::FsStats, status: &fs::ClusterStatus) -> Vec<String> {
     let left = size(fs.available / u64::from(fs.default_replication.max(1)));
-    let mut text = format!("less than 5% of the space is left, {left} for files");
+    let mut lines = vec![format!("less than 5% of the space is left, {left} for files")];
 
     // A few bytes would read as the cause.
     if trash_bytes(fs) >= 1 << 20 {
         // Emptying it would cost everybody's undo, for space that counts as free already or that snapshots keep.
-        text += &format!("; the trash holds {}, and gives way by itself", size(trash_bytes(fs)));
+        let mut line = format!("the trash holds {}, and gives way by itself", size(trash_bytes(fs)));
         if fs.snapshots > 0 {
-            text += ", but frees nothing that a snapshot has";
+            line += ", but frees nothing that a snapshot has";
         }
+        lines.push(line);
     }
     if fs.kept_bytes >= 1 << 20 {
-        text += &format!("; snapshots alone keep {} (`cairn snapshot ls`)", size(fs.kept_bytes));
+        lines.push(format!("snapshots alone keep {} (`cairn snapshot ls`)", size(fs.kept_bytes)));
     }
     // Without their size: data is charged to the newest snapshot that has it, which need not be the locked one.
     if let Some(locks) = status.snapshot_locks {
         let locked = counted(locks.snapshots, "locked snapshot");
         let wait = crate::events::span(locks.first_ends_in_ns);
-        text += &format!("; no removal frees the data of {locked}, and the first lock ends in {wait}");
+        lines.push(format!("no removal frees the data of {locked}, and the first lock ends in {wait}"));
     }
 
     let foreign =
@@ -385,10 +417,11 @@ fn space_low(fs: &fs::FsStats, status: &fs::ClusterStatus) -> String {
     {
         let foreign = size(foreign(&node));
         let name = names::datanode(status, node.node);
-        text +=
-            &format!("; {foreign} on the disks of datanode {name} are not its data (`du` on its machine)");
+        lines.push(format!(
+            "{foreign} on the disks of datanode {name} are not its data (`du` on its machine)"
+        ));
     }
-    text
+    lines
 }
 
 /// Whether a datanode was dead under an earlier leader, and has not reported to this one.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::disks::{datanode_note, namenode_note};
 use crate::health::{
-    Health, Reason, concerned, counted, is_drained, judge, liveness_name, replaced, was_dead,
+    Health, Reason, concerned, counted, is_drained, judge, lines, liveness_name, replaced, was_dead,
 };
 use crate::health_code::HealthCode;
 use crate::repair::Repair;
@@ -40,23 +40,12 @@ pub struct Problem {
     pub code: HealthCode,
     /// What is wrong.
     pub text: String,
+    /// The same in lines: what is wrong, and then each obstacle or detail.
+    pub lines: Vec<String>,
     /// The command that helps.
     pub command: String,
     /// Numbers of the datanodes that have this problem.
     pub datanodes: Vec<u32>,
-}
-
-impl Problem {
-    /// Returns the text in lines: what is wrong, and then each obstacle or detail.
-    pub fn lines(&self) -> Vec<&str> {
-        match self.code {
-            HealthCode::ChunksUnderReplicated => {
-                self.text.splitn(2, ": ").flat_map(|part| part.split("; ")).collect()
-            }
-            HealthCode::SpaceLow => self.text.split("; ").collect(),
-            _ => vec![self.text.as_str()],
-        }
-    }
 }
 
 /// The space that files with the default replication can use.
@@ -102,11 +91,12 @@ impl Summary {
     /// Returns the state of the cluster whose leader has reported this status.
     pub fn of(status: &fs::ClusterStatus) -> Summary {
         let report = judge(status);
-        let problem = |Reason { code, text }: Reason| Problem {
-            code,
-            text,
-            command: remedy::command(status, code),
-            datanodes: concerned(status, code).map(|node| node.node).collect(),
+        let problem = |reason: Reason| Problem {
+            code: reason.code,
+            lines: lines(status, &reason),
+            text: reason.text,
+            command: remedy::command(status, reason.code),
+            datanodes: concerned(status, reason.code).map(|node| node.node).collect(),
         };
         let names = names::of_datanodes(status);
         Summary {
@@ -129,6 +119,7 @@ impl Summary {
         let problem = Problem {
             code: HealthCode::ClusterUnreachable,
             text: cause.to_owned(),
+            lines: vec![cause.to_owned()],
             command: "cairn doctor".into(),
             datanodes: Vec::new(),
         };
@@ -379,6 +370,31 @@ mod tests {
         let mut status = cluster("10.0.0.1", &["a", "b", "c"]);
         status.repair = Some(fs::RepairInfo { missing: 1, under_replicated: 1, ..Default::default() });
         assert_eq!(Summary::of(&status).codes(), ["CHUNKS_MISSING", "DATANODES_DEAD"]);
+    }
+
+    #[test]
+    fn each_obstacle_to_repair_has_a_line() {
+        let mut status = cluster("10.0.0.1", &["a", "b", "c"]);
+        status.repair =
+            Some(fs::RepairInfo { under_replicated: 3, lack_space: 2, paused: true, ..Default::default() });
+        let expected = [
+            "3 chunks under-replicated",
+            "repair is paused (`cairn config unset repair_bytes_per_second` resumes it)",
+            "no datanode has space for another replica of 2 chunks",
+        ];
+        assert_eq!(Summary::of(&status).reasons[0].lines, expected);
+    }
+
+    #[test]
+    fn a_name_with_a_semicolon_stays_in_its_line() {
+        let mut status = cluster("10.0.0.1", &["a", "b; c", "d"]);
+        status.fs.as_mut().unwrap().available = 2 << 20;
+        status.datanodes[1].capacity = 1 << 30;
+        let expected = [
+            "less than 5% of the space is left, 1.0 MiB for files",
+            "1.0 GiB on the disks of datanode b; c are not its data (`du` on its machine)",
+        ];
+        assert_eq!(Summary::of(&status).reasons.last().unwrap().lines, expected);
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl<'a> Warning<'a> {
     /// Returns the cause in a few words.
     pub fn title(&self) -> &'a str {
         let cause: &'a Problem = self.cause;
-        let own = cause.lines().first().copied().filter(|line| line.chars().count() <= MAX_TITLE);
+        let own = cause.lines.first().map(String::as_str).filter(|line| line.chars().count() <= MAX_TITLE);
         own.unwrap_or(general_title(cause.code))
     }
 
@@ -78,7 +78,7 @@ impl<'a> Warning<'a> {
     }
 
     pub(crate) fn as_json(&self) -> Value {
-        let describe = |reason: &Problem| json!({"code": reason.code.name(), "lines": reason.lines()});
+        let describe = |reason: &Problem| json!({"code": reason.code.name(), "lines": reason.lines});
         let reasons: Vec<Value> = self.reasons().into_iter().map(describe).collect();
         json!({
             "code": self.cause.code.name(), "title": self.title(), "reasons": reasons,
@@ -154,7 +154,8 @@ mod tests {
     use crate::summary::Summary;
 
     fn problem(code: HealthCode) -> Problem {
-        Problem { code, text: code.name().into(), command: code.name().into(), datanodes: Vec::new() }
+        let name = || code.name().to_owned();
+        Problem { code, text: name(), lines: vec![name()], command: name(), datanodes: Vec::new() }
     }
 
     fn grouped(codes: &[HealthCode]) -> Vec<Vec<HealthCode>> {

@@ -33,7 +33,7 @@ pub fn headline(subject: &str, summary: &Summary) -> String {
 
 /// Renders a reason with its code, and below it each obstacle or detail.
 fn reason_lines(reason: &Problem, indent: &str) -> String {
-    let mut lines = reason.lines().into_iter();
+    let mut lines = reason.lines.iter().map(String::as_str);
     let mut text = format!("{indent}{} ({})\n", lines.next().unwrap_or_default(), reason.code.name());
     for line in lines {
         text += &format!("{indent}  {line}\n");
