@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Instant;
 
 use crate::support::http_client::total;
 use crate::support::one_mount::can_mount;
@@ -12,6 +13,10 @@ use crate::support::{Cluster, digests, make_file, text};
 
 const FILES: usize = 200;
 const FILE_BYTES: usize = 4096;
+/// Time for which a client trusts its leases after a request, in milliseconds. They lapse at most once in this time.
+const LEASE_TRUST_MS: usize = 400;
+/// Number of queries that one lapse may cost: it can overtake the lookup, the check and the open of a file.
+const QUERIES_PER_LAPSE: usize = 3;
 
 /// Writes small files, whose content depends on `seed`.
 pub fn make_files(directory: &Path, seed: u64) {
@@ -21,8 +26,8 @@ pub fn make_files(directory: &Path, seed: u64) {
     }
 }
 
-/// Runs `read`, and fails if that takes a request for each file. A closer limit would depend on time: each pause of 0.4 s
-/// costs a request that renews the leases.
+/// Runs `read`, and fails if that takes as many requests as a quarter of the files, apart from those for lapsed leases. A slow
+/// machine only raises the limit, and never to more than a request for each file.
 #[track_caller]
 pub fn with_few_requests<T>(cluster: &Cluster, read: impl FnOnce() -> T) -> T {
     let queries = ["stat", "access", "layout", "open_file", "list", "get_xattr"]
@@ -31,9 +36,13 @@ pub fn with_few_requests<T>(cluster: &Cluster, read: impl FnOnce() -> T) -> T {
     series.push("cairn_datanode_read_duration_seconds_count");
 
     let before = total(cluster, &series);
+    let started = Instant::now();
     let result = read();
+    let lapses = started.elapsed().as_millis() as usize / LEASE_TRUST_MS;
     let requests = total(cluster, &series) - before;
-    assert!(requests < FILES, "{requests} requests");
+
+    let limit = FILES.min(FILES / 4 + lapses * QUERIES_PER_LAPSE);
+    assert!(requests < limit, "{requests} requests, with up to {lapses} lapses of the leases");
     result
 }
 
