@@ -47,7 +47,7 @@ pub fn end(leader: &mut LeaderState, mut read: Reading, answered: Vec<(u64, u32)
     // The records show the outcome of these operations, so they must not keep the jobs from deciding anew.
     settle(leader, &read, &answered, now.ms);
 
-    // All jobs see all records before any of them acts.
+    // What follows from one record, such as a purge, is proposed at once. Work that needs a budget waits until all are seen.
     evaluate_chunks(leader, &read, &answered, now);
     leader.space.continue_runs(&mut leader.replicas, &mut read, now.ms);
 
@@ -173,7 +173,7 @@ fn count(
             let problems = range.ids.iter().chain(parts).filter_map(|id| unqueued.remove(id)).collect();
             repair.queue.scanned(range.from, range.next, problems);
 
-            review_stale_policies(replicas, range, read, now.ms);
+            review_stale_policies(replicas, &space.compactor, range, read, now.ms);
         }
         Purpose::Purge => space.count_garbage(replicas, meta, GarbageKind::Dead, range, read, now),
         Purpose::Compaction => space.count_garbage(replicas, meta, GarbageKind::Sparse, range, read, now),
