@@ -7,61 +7,35 @@
 //! `mount_state`. A part of that state is a record of what the kernel has cached (`kernel_cache`). With `succession`, another
 //! process goes on with the mount.
 
-mod atime;
-mod attr;
-mod attr_override;
-mod bind_mounts;
-mod blocked_users;
-mod credentials;
+mod callers;
 mod device;
-mod directory;
-mod directory_passes;
-mod export_handles;
-mod file_server;
-mod groups;
 mod handles;
-mod housekeeping;
-mod http_status;
-mod interrupts;
 mod kernel_cache;
-mod last_paths;
+mod ledger;
 mod locks;
 mod losses;
 mod mount;
-mod mount_point;
-mod mount_state;
-mod op_metrics;
 mod operations;
 mod options;
-mod polled;
-mod proc;
-mod programs;
-mod remover;
-mod request_timeout;
-mod requests;
-mod root_path;
-mod snapshot_times;
-mod sparse;
-mod succession;
-mod waits;
+mod quirks;
 
 /// Limits of a mount, as `docs/limits.md` lists them.
 pub mod limits {
-    pub use crate::atime::MAX_PENDING_ATIMES;
-    pub use crate::directory::MAX_TRAIL;
+    pub use crate::handles::directory::MAX_TRAIL;
+    pub use crate::kernel_cache::atime::MAX_PENDING_ATIMES;
 }
 
-pub use attr_override::AttrOverride;
 pub use device::abandon::fail_requests;
+pub use device::attr_override::AttrOverride;
 pub use device::kernel::Kernel;
-pub use mount::{MountHandle, mount};
-pub use mount_point::{
+pub use device::request_timeout::max_request_duration;
+pub use mount::mount_point::{
     MountFault, Unmounting, is_dead_soon, probe_fault, real_path, unmount, unmount_as, users_may_allow_other,
 };
+pub use mount::polled::PolledMount;
+pub use mount::succession::KEPT_FILES;
+pub use mount::succession::leave::Leaving;
+pub use mount::succession::resume::{Claim, Inheritance};
+pub use mount::waits::{Wait, Waits};
+pub use mount::{MountHandle, mount};
 pub use options::{Atime, MountOptions};
-pub use polled::PolledMount;
-pub use request_timeout::max_request_duration;
-pub use succession::KEPT_FILES;
-pub use succession::leave::Leaving;
-pub use succession::resume::{Claim, Inheritance};
-pub use waits::{Wait, Waits};

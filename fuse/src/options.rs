@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use crate::attr_override::AttrOverride;
+use crate::device::attr_override::AttrOverride;
 
 /// Which reads update a file's access time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,11 +6,15 @@
 
 pub(crate) mod abandon;
 pub(crate) mod attach;
+pub(crate) mod attr;
+pub(crate) mod attr_override;
 pub(crate) mod init;
 pub(crate) mod kernel;
 mod notify;
+pub(crate) mod readers;
 pub(crate) mod reply;
 pub(crate) mod request;
+pub(crate) mod request_timeout;
 
 use std::io;
 

@@ -17,7 +17,7 @@ use bytes::{Buf, Bytes};
 
 use super::Node;
 use super::init::{INIT_EXT, Offer};
-use crate::credentials::Caller;
+use crate::callers::credentials::Caller;
 
 /// The names of operations by their codes; those that are not answered, or not known, are empty.
 #[rustfmt::skip]

@@ -8,8 +8,10 @@
 //! - [`ttl`] says for how long the kernel may cache a reply, and [`dentries`] has the names that it has got lately.
 //! - [`directories`] has the one name that it keeps for each directory.
 
+pub(crate) mod atime;
 pub(crate) mod dentries;
 mod directories;
+pub(crate) mod last_paths;
 mod model;
 mod notifications;
 mod own_calls;

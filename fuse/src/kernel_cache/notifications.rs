@@ -15,7 +15,7 @@ use cairn_proto::{ErrorCode, Result};
 use super::shell::READ_CHECK_INTERVAL;
 use super::{ALL, Decision, Event, Inode, Pending};
 use crate::device::{Device, Node};
-use crate::mount_state::MountState;
+use crate::mount::state::MountState;
 
 /// Longest wait for a notification before the reply to a write, which may have locked one of the pages.
 const LOCKED_PAGE_WAIT: Duration = Duration::from_millis(100);

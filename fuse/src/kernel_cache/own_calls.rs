@@ -20,12 +20,12 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{ALL, Event, Inode};
+use crate::callers::proc;
+use crate::callers::programs::Program;
 use crate::device::Node;
 use crate::device::reply::{Entry, KEEP_CACHE, NO_FLUSH, Opened, Reply, Stat};
 use crate::device::request::{Header, Operation};
-use crate::mount_state::MountState;
-use crate::proc;
-use crate::programs::Program;
+use crate::mount::state::MountState;
 
 /// Time after which a call is given up. It may wait for a lock in the kernel whose holder waits for the caller's request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -16,9 +16,9 @@ use super::ttl::Ttl;
 use super::{Decision, Event, Inode};
 use crate::device::reply::{Reply, Stat};
 use crate::device::{Device, Node};
+use crate::ledger::Ledger;
+use crate::ledger::entries::{ALIAS, REMOVED};
 use crate::options::MountOptions;
-use crate::succession::entries::{ALIAS, REMOVED};
-use crate::succession::ledger::Ledger;
 
 /// Interval between checks whether reads have ended.
 pub(super) const READ_CHECK_INTERVAL: Duration = Duration::from_millis(1);

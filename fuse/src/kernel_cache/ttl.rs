@@ -14,7 +14,7 @@ use super::dentries::{Dentry, Name};
 use super::{Decision, Event, Inode};
 use crate::device::Node;
 use crate::device::reply::{Entry, Stat};
-use crate::mount_state::MountState;
+use crate::mount::state::MountState;
 
 /// Longest `attr_ttl` and `entry_ttl` that only limit a loan. Who asks for more accepts that the kernel's copy is old.
 const MAX_EXACT_TTL: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::device::request::Write;
-use crate::mount_state::MountState;
+use crate::mount::state::MountState;
 
 /// The appends that are being executed, by inode and offset.
 #[derive(Default)]

@@ -11,15 +11,15 @@ use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Error, ErrorCode, Result};
 
-use crate::attr::without_privileges;
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::{Caller, ROOT};
 use crate::device::Node;
+use crate::device::attr::without_privileges;
 use crate::device::reply::Stat;
 use crate::device::request::{Change, Time};
 use crate::handles::FileHandle;
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::{Event, RootLock};
-use crate::mount_state::{MountState, node};
+use crate::mount::state::{MountState, node};
 
 /// Time after which the kernel has usually applied a reply.
 const APPLY_DELAY: Duration = Duration::from_millis(50);

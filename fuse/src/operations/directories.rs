@@ -11,17 +11,17 @@ use cairn_proto::snapshot::{SNAPSHOT_DIR_NAME, is_inside, number};
 use cairn_proto::{ErrorCode, Result};
 use tokio::sync::Mutex;
 
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Listing;
-use crate::directory::{DOTS, DirectoryStream, PageRequest};
-use crate::directory_passes::{DirectoryPasses, continues, count_of, name_in, offset_after};
-use crate::export_handles::Searches;
+use crate::handles::directory::{DOTS, DirectoryStream, PageRequest};
+use crate::handles::directory_passes::{DirectoryPasses, continues, count_of, name_in, offset_after};
+use crate::handles::export_handles::Searches;
 use crate::handles::{DirectoryHandle, Handles};
-use crate::mount_state::{MountState, node};
+use crate::ledger::Recorded;
+use crate::ledger::entries;
+use crate::mount::state::{MountState, node};
 use crate::operations::xattrs::DirectoryAcls;
-use crate::succession::entries;
-use crate::succession::ledger::Recorded;
 
 /// Entries requested at a time: more than one reply holds, and little memory for a thousand open directories.
 const PAGE_ENTRIES: u32 = 512;

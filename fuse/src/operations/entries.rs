@@ -7,15 +7,15 @@ use cairn_engine::write_back::Call;
 use cairn_proto::fs::{Attr, Link, Mkdir, Mknod, Rename, RenameMode, Symlink};
 use cairn_proto::{ErrorCode, Result};
 
-use crate::attr::kind_of_mode;
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::{Caller, ROOT};
 use crate::device::Node;
+use crate::device::attr::kind_of_mode;
 use crate::device::reply::Entry;
 use crate::device::request::NewMode;
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::{Event, Inode};
-use crate::mount_state::{MountState, child, node};
-use crate::remover;
+use crate::mount::state::{MountState, child, node};
+use crate::operations::remover;
 
 impl MountState {
     /// Returns the target of a symbolic link.

@@ -9,13 +9,13 @@ use cairn_engine::Recovery;
 use cairn_engine::{Author, File};
 use cairn_proto::{ErrorCode, Result};
 
-use crate::credentials::Caller;
+use crate::callers::credentials::Caller;
+use crate::callers::programs::Program;
 use crate::device::request::Write;
 use crate::handles::FileHandle;
 use crate::kernel_cache::{ALL, Decision, Event, Inode, Pending};
-use crate::mount_state::MountState;
-use crate::operations::locks::fence::Origin;
-use crate::programs::Program;
+use crate::locks::fence::Origin;
+use crate::mount::state::MountState;
 
 impl Write {
     /// Whether the data goes to the end of the file, wherever that is.

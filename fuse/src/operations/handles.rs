@@ -11,11 +11,11 @@ use cairn_proto::fs::{Attr, NodeRef};
 use cairn_proto::snapshot::parts;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::{Caller, ROOT};
 use crate::device::reply::Entry;
 use crate::kernel_cache::Inode;
 use crate::kernel_cache::dentries::Name;
-use crate::mount_state::{MountState, node};
+use crate::mount::state::{MountState, node};
 
 impl MountState {
     /// Returns the generation that the kernel gets with an inode.

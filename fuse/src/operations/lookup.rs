@@ -9,13 +9,13 @@ use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::snapshot::is_snapshot_dir;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::{Caller, ROOT};
+use crate::callers::programs::Program;
 use crate::device::Node;
 use crate::device::reply::Entry;
 use crate::kernel_cache::dentries::{Dentry, MAX_DEPTH, Name};
 use crate::kernel_cache::{Event, Inode};
-use crate::mount_state::{MountState, child};
-use crate::programs::Program;
+use crate::mount::state::{MountState, child};
 
 /// Time within which a request is noted that the kernel has sent about as early as a lookup.
 const REQUEST_DELAY: Duration = Duration::from_millis(10);

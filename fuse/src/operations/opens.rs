@@ -9,19 +9,19 @@ use cairn_proto::fs::{Attr, CreateFile};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::credentials::Caller;
+use crate::callers::credentials::Caller;
+use crate::callers::programs::Program;
 use crate::device::Node;
 use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT_WRITES};
 use crate::device::request::NewMode;
 use crate::handles::FileHandle;
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::{Decision, Event, Inode, Keep, PageDrop};
-use crate::mount_state::{MountState, child};
+use crate::ledger::Recorded;
+use crate::ledger::entries::{FILE, FileEntry};
+use crate::mount::state::{MountState, child};
+use crate::operations::sparse::is_all_hole;
 use crate::options::Atime;
-use crate::programs::Program;
-use crate::sparse::is_all_hole;
-use crate::succession::entries::{FILE, FileEntry};
-use crate::succession::ledger::Recorded;
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
 const MAX_CREATE_ATTEMPTS: usize = 8;

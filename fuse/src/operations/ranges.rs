@@ -10,10 +10,10 @@ use cairn_engine::{Author, File};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::credentials::Caller;
+use crate::callers::credentials::Caller;
 use crate::handles::FileHandle;
 use crate::kernel_cache::{ALL, Event, Inode};
-use crate::mount_state::MountState;
+use crate::mount::state::MountState;
 
 /// Size up to which files in delegated directories are copied instead of shared, in bytes.
 const MAX_COPIED_BYTES: u64 = 128 << 10;

@@ -11,7 +11,7 @@ use cairn_proto::{ErrorCode, Result};
 use crate::device::Node;
 use crate::handles::FileHandle;
 use crate::kernel_cache::{Decision, Event, Inode, RootLock};
-use crate::mount_state::MountState;
+use crate::mount::state::MountState;
 
 /// Number of attempts after which a read fails.
 const MAX_ATTEMPTS: usize = 100;

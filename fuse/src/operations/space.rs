@@ -8,11 +8,11 @@ use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::credentials::ROOT;
+use crate::callers::credentials::ROOT;
 use crate::device::reply::{BLOCK_BYTES, Space};
 use crate::handles::FileHandle;
-use crate::mount_state::{MountState, node};
-use crate::sparse::hole_from;
+use crate::mount::state::{MountState, node};
+use crate::operations::sparse::hole_from;
 
 /// Maximum number of extents in one reply.
 const EXTENTS_PER_STEP: u32 = 1024;

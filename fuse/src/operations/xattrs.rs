@@ -12,9 +12,9 @@ use cairn_proto::limits::MAX_XATTR_VALUE;
 use cairn_proto::{ErrorCode, Result, path};
 use parking_lot::Mutex;
 
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::{Caller, ROOT};
 use crate::losses::HAS_LOSSES;
-use crate::mount_state::{MountState, node};
+use crate::mount::state::{MountState, node};
 
 /// Not supported: a change of content must remove capabilities, and the mount does not see every change.
 const CAPABILITY: &[u8] = b"security.capability";

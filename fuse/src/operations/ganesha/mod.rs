@@ -20,17 +20,14 @@ use bytes::Bytes;
 use cairn_proto::acl::{ACCESS, Acl, DEFAULT};
 use cairn_proto::{ErrorCode, Result};
 
-pub(crate) use self::exclusive::ExclusiveCreates;
-use self::modes::{Modes, Parent};
-use crate::attr::file_attr;
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::{Caller, ROOT};
+use crate::device::attr::file_attr;
 use crate::device::reply::Stat;
 use crate::device::request::{Change, NewMode};
-use crate::mount_state::{MountState, node};
+use crate::mount::state::{MountState, node};
+use crate::quirks::ganesha::modes::{self, Modes, Parent};
 
-mod exclusive;
 mod members;
-mod modes;
 
 impl MountState {
     /// Returns `stat` with a mode that permits no more than the inode's access control list.

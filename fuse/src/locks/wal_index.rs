@@ -1,0 +1,64 @@
+//! Admits the programs of only one mount at a time to an SQLite database in WAL mode.
+//!
+//! Its processes map the index `NAME-shm`, and change one page of it under different locks. Two mounts would write that page
+//! back over each other, which corrupts the database. Each process holds a shared lock on one byte of the index while it
+//! uses it, and retries if that lock is refused. So that lock is shared within a mount, and exclusive between mounts.
+
+use std::sync::Arc;
+
+use cairn_proto::Result;
+use cairn_proto::fs::{LockMode, LockRange};
+
+use super::LockRequest;
+use crate::callers::interrupts::Signal;
+use crate::mount::state::MountState;
+
+/// The locked byte, which SQLite calls the "dead man switch".
+const IN_USE_BYTE: u64 = 128;
+
+impl MountState {
+    /// Whether a request may add a user to a WAL index. The first user downgrades an exclusive lock, and so is alone.
+    pub(super) fn joins_wal_index(&self, request: &LockRequest) -> bool {
+        let LockRange { start, end, .. } = request.range;
+        (start, end, request.range.mode()) == (IN_USE_BYTE, IN_USE_BYTE, LockMode::Shared)
+            // The name is unknown if the mount has restarted since the open.
+            && self.last_paths.name_of(request.owner.inode).is_none_or(|name| name.ends_with(b"-shm"))
+            && self.locks.exclusive_within(request.owner, &request.range).is_empty()
+    }
+
+    /// As [`MountState::try_lock`], but a shared lock of another mount conflicts, too.
+    pub(super) async fn join_wal_index(
+        self: &Arc<MountState>,
+        request: LockRequest,
+        signal: &Signal,
+        in_doubt: &mut bool,
+    ) -> Result<bool> {
+        // The cluster names only one holder. With one request at a time, a holder on this mount has passed the check.
+        let mut last_refused = self.locks.wal_index.lock().await;
+        if !self.is_held_elsewhere(request).await? {
+            if !self.try_lock(request, signal, in_doubt).await? {
+                return Ok(false);
+            }
+            // Another mount may have come in between. If the check fails, the caller releases the lock.
+            *in_doubt = true;
+            if !self.is_held_elsewhere(request).await? {
+                *last_refused = None;
+                return Ok(true);
+            }
+            self.attempt(request.with_mode(LockMode::Unlocked), signal, in_doubt).await?;
+        }
+        let inode = request.owner.inode;
+        if last_refused.replace(inode) != Some(inode) {
+            tracing::warn!(
+                path = ?self.last_paths.of(inode, &self.options.mount_point),
+                "lock refused: another mount has this SQLite database open in WAL mode; use one mount, or journal_mode=DELETE"
+            );
+        }
+        Ok(false)
+    }
+
+    async fn is_held_elsewhere(&self, request: LockRequest) -> Result<bool> {
+        let holder = self.cluster.lock_conflict(request.with_mode(LockMode::Exclusive).to_proto()).await?;
+        Ok(holder.is_some_and(|holder| Some(holder.session) != self.cluster.session_id()))
+    }
+}

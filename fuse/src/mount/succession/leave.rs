@@ -1,0 +1,233 @@
+//! Leaves a mount to a successor without a loss: every request that was read is answered or passed on, and every write is
+//! committed. Meanwhile, further requests wait in the kernel.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_host::sd_notify::Stored;
+use cairn_proto::{ErrorCode, Result};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::KEPT_FILES;
+use crate::kernel_cache::ALL;
+use crate::ledger::Ledger;
+use crate::ledger::entries::{DIRECTORY, DirectoryEntry, LEFT, LeftEntry};
+use crate::mount::requests::dispatch;
+use crate::mount::state::MountState;
+
+/// Time for which requests that have begun are waited for at first. One of them may need a request that is not read, so the
+/// mount then serves again for a moment, and waits twice as long the next time.
+const FIRST_WAIT: Duration = Duration::from_millis(500);
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(50);
+/// Interval between two looks at the requests that have begun.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// How far a process is that ends without a successor.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Serving,
+    /// Requests fail, except the write-back of pages.
+    TakingPages,
+    /// That write-back is over, too.
+    Ended,
+}
+
+/// The work that has to end before the process may.
+#[derive(Default)]
+pub(crate) struct Activity {
+    /// Number of requests that have begun and are not answered: those that do not wait for a lock, and those that do.
+    requests: [AtomicUsize; 2],
+    phase: Mutex<Phase>,
+    /// The process may be killed without a successor, so replies wait until delegated changes are applied.
+    pub writes_through: AtomicBool,
+    /// A request has come that no predecessor had read.
+    pub has_new_requests: AtomicBool,
+    /// The requests for locks that the successor is to answer. `None`: the process is not leaving.
+    passed_on: Mutex<Option<Vec<Bytes>>>,
+    /// Held for reading during a notification in which the kernel may wait for requests.
+    pub notifying: Arc<RwLock<()>>,
+    /// Held for reading while the mount syncs a file of its own, which needs requests to be read.
+    pub syncing: RwLock<()>,
+}
+
+impl Activity {
+    /// Returns the count of the unanswered requests of one kind.
+    pub(crate) fn requests(&self, waits_for_lock: bool) -> &AtomicUsize {
+        &self.requests[usize::from(waits_for_lock)]
+    }
+
+    /// Keeps a request for the successor. False: the process stays after all.
+    pub(crate) fn pass_on(&self, message: &Bytes) -> bool {
+        self.passed_on.lock().as_mut().map(|passed| passed.push(message.clone())).is_some()
+    }
+
+    /// Has further requests refused, and waits for those that may change something.
+    async fn end(&self) {
+        if !self.has_ended() {
+            *self.phase.lock() = Phase::TakingPages;
+        }
+        self.until_answered(false).await;
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        *self.phase.lock() != Phase::Serving
+    }
+
+    async fn until_answered(&self, waits_for_lock: bool) {
+        while self.requests(waits_for_lock).load(Ordering::SeqCst) > 0 {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// A mount that is ready for a successor: the process is to end or be replaced now. If this is dropped, it serves again.
+pub struct Leaving {
+    mount: Arc<MountState>,
+    runtime: Handle,
+    notifying: Option<OwnedRwLockWriteGuard<()>>,
+    has_left: bool,
+}
+
+impl Leaving {
+    /// Returns the files that the successor needs.
+    pub fn files(&self) -> std::io::Result<Stored> {
+        self.mount.kept_files()
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        let mount = &self.mount;
+        if self.has_left {
+            restore_listings(&mount.ledger);
+            mount.ledger.remove([LEFT, 0, 0]);
+            mount.ledger.set_frozen(false);
+        }
+        self.notifying = None;
+        let passed_on = mount.activity.passed_on.lock().take();
+        for message in passed_on.unwrap_or_default() {
+            dispatch::begin_again(mount, &self.runtime, &message);
+        }
+        mount.requests.readers.unpause();
+    }
+}
+
+/// Gives the directories in [`LeftEntry::listings`] their own entries again.
+pub(super) fn restore_listings(ledger: &Ledger) {
+    for (_, left) in ledger.all::<LeftEntry>(LEFT).unwrap_or_default() {
+        left.listings.iter().for_each(|(&number, entry)| ledger.put([DIRECTORY, number, 0], entry));
+    }
+}
+
+impl MountState {
+    /// Stops serving, and takes the changed pages of mappings from the kernel. It cannot read them again, so a later store
+    /// gets `SIGBUS`.
+    pub(crate) async fn refuse_requests(&self) {
+        self.activity.end().await;
+        for inode in self.cache.mappable() {
+            if let Err(error) = self.invalidate_pages(inode, ALL).await {
+                self.cluster.add_loss(inode, error.into());
+            }
+            // No `close` can report it any more.
+            if let Some(loss) = self.cluster.loss_of(inode) {
+                self.cluster.inherit_loss_of_closed_file(loss.error);
+            }
+        }
+        self.activity.until_answered(false).await;
+        *self.activity.phase.lock() = Phase::Ended;
+    }
+
+    /// Returns the files whose pages [`MountState::refuse_requests`] is waiting for.
+    pub(crate) fn awaited_pages(&self) -> Vec<u64> {
+        let is_waiting = *self.activity.phase.lock() == Phase::TakingPages;
+        if is_waiting { self.cache.mappable() } else { Vec::new() }
+    }
+
+    /// Returns copies of the descriptors of the device and the ledger.
+    pub(crate) fn kept_files(&self) -> std::io::Result<Stored> {
+        let device = self.device.kernel.file().ok_or(std::io::ErrorKind::Unsupported)?;
+        let files = KEPT_FILES.into_iter().zip([device, self.ledger.file()]);
+        files.map(|(name, file)| Ok((name.to_owned(), file.try_clone_to_owned()?.into()))).collect()
+    }
+
+    /// Makes the mount ready for a successor. After an error it goes on as before.
+    pub(crate) async fn leave(self: &Arc<MountState>) -> Result<Leaving> {
+        self.cluster.check_succession().await?;
+        let (deadline, mut wait) = (Instant::now() + self.cluster.operation_timeout(), FIRST_WAIT);
+        while Instant::now() < deadline {
+            // While programs still go on, so that they wait only for what they write meanwhile.
+            self.commit_or_lose().await?;
+            self.report_atimes().await;
+            if let Some(leaving) = self.try_to_leave(wait).await? {
+                return Ok(leaving);
+            }
+            wait *= 2;
+            sleep(BETWEEN_ATTEMPTS).await;
+        }
+        Err(ErrorCode::Timeout.because("requests of programs do not end; see `cairn status`, then try again"))
+    }
+
+    /// Commits all writes. Those that a quota rejects are lost with or without a successor, and are reported to their writers.
+    async fn commit_or_lose(&self) -> Result<()> {
+        match self.cluster.write_back().await {
+            Err(error) if error.code == ErrorCode::QuotaExceeded => Ok(()),
+            committed => committed,
+        }
+    }
+
+    async fn try_to_leave(self: &Arc<MountState>, wait: Duration) -> Result<Option<Leaving>> {
+        let mut leaving =
+            Leaving { mount: self.clone(), runtime: Handle::current(), notifying: None, has_left: false };
+        let Ok(_no_syncs) = timeout(wait, self.activity.syncing.write()).await else { return Ok(None) };
+        self.requests.readers.pause().await;
+        if timeout(wait, self.activity.until_answered(false)).await.is_err() {
+            return Ok(None);
+        }
+        self.commit_or_lose().await?;
+        // Last, when the cluster has just answered: a lock request that is ended without an answer is in doubt.
+        *self.activity.passed_on.lock() = Some(Vec::new());
+        self.requests.interrupts.pass_on_lock_waits();
+        let quiet = async {
+            self.activity.until_answered(true).await;
+            self.locks.until_no_request().await;
+            Arc::clone(&self.activity.notifying).write_owned().await
+        };
+        leaving.notifying = timeout(wait, quiet).await.ok();
+        if leaving.notifying.is_none() || self.has_expired_pages() || !self.cluster.is_flushed() {
+            return Ok(None);
+        }
+        // For a successor of version 0.2.0.
+        for handle in &self.files.all() {
+            let code = handle.lost_writes().map(|error| error.code);
+            handle.entry.update(|entry| {
+                (entry.has_lost_writes, entry.is_over_quota) =
+                    (code.is_some(), code == Some(ErrorCode::QuotaExceeded))
+            });
+        }
+        self.update_ledger();
+        let directories = self.ledger.all::<DirectoryEntry>(DIRECTORY).unwrap_or_default().into_iter();
+        let left = LeftEntry {
+            waiting: self.activity.passed_on.lock().clone().unwrap_or_default(),
+            listings: directories
+                .filter(|(_, entry)| entry.end > 0)
+                .map(|(key, entry)| (key[1], entry))
+                .collect(),
+        };
+        self.ledger.put([LEFT, 0, 0], &left);
+        left.listings.keys().for_each(|&number| self.ledger.remove([DIRECTORY, number, 0]));
+        if !self.ledger.is_current() {
+            return Err(
+                ErrorCode::Io.because("the mount's ledger could not be written; unmount, and mount again")
+            );
+        }
+        self.ledger.set_frozen(true);
+        leaving.has_left = true;
+        Ok(Some(leaving))
+    }
+}

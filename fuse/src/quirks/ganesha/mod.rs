@@ -1,0 +1,4 @@
+//! Rules for NFS-Ganesha.
+
+pub(crate) mod exclusive;
+pub(crate) mod modes;

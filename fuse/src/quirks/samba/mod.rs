@@ -1,0 +1,4 @@
+//! Rules for Samba.
+
+pub(crate) mod snapshot_times;
+pub(crate) mod streams;
