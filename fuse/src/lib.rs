@@ -26,7 +26,6 @@ pub mod limits {
 }
 
 pub use device::abandon::fail_requests;
-pub use device::attr_override::AttrOverride;
 pub use device::kernel::Kernel;
 pub use device::request_timeout::max_request_duration;
 pub use mount::mount_point::{
@@ -38,4 +37,4 @@ pub use mount::succession::leave::Leaving;
 pub use mount::succession::resume::{Claim, Inheritance};
 pub use mount::waits::{Wait, Waits};
 pub use mount::{MountHandle, mount};
-pub use options::{Atime, MountOptions};
+pub use options::{Atime, AttrOverride, MountOptions};

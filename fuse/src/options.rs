@@ -4,8 +4,6 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use crate::device::attr_override::AttrOverride;
-
 /// Which reads update a file's access time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Atime {
@@ -17,6 +15,17 @@ pub enum Atime {
     Never,
     /// Every read that the kernel does not serve from its page cache.
     Always,
+}
+
+/// The owner, group and permissions to show for every inode. The stored ones do not change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AttrOverride {
+    /// The owner.
+    pub uid: Option<u32>,
+    /// The group.
+    pub gid: Option<u32>,
+    /// The permission bits that are not shown; all others are.
+    pub umask: Option<u32>,
 }
 
 /// Options of a mount, as plain data; [`MountOptions::new`] has the defaults.

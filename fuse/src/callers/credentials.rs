@@ -3,18 +3,11 @@
 use cairn_proto::fs::Cred;
 
 use crate::callers::groups;
+use crate::device::request::Caller;
+use crate::options::MountOptions;
 
 /// Credentials for requests whose permissions the kernel has checked already.
 pub(crate) static ROOT: Cred = Cred { uid: 0, gid: 0, groups: Vec::new() };
-
-/// The sender of a request.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Caller {
-    pub uid: u32,
-    pub gid: u32,
-    /// The caller's process, 0 if it is in a namespace that is not visible from here.
-    pub pid: u32,
-}
 
 impl Caller {
     /// Returns the user, unless the kernel withholds it because of the option `idmap`.
@@ -30,5 +23,13 @@ impl Caller {
     /// Whether the caller is known to be in a group. Under an ID mapping, the groups of its process have other numbers.
     pub(crate) fn is_member(self, gid: u32) -> bool {
         self.user().is_some() && (self.gid == gid || groups::of(self.pid).contains(&gid))
+    }
+
+    /// Returns the credentials that the namenode gets for the caller.
+    pub(crate) fn cred(self, options: &MountOptions) -> Cred {
+        if options.default_permissions {
+            return ROOT.clone();
+        }
+        Cred { uid: self.uid, gid: self.gid, groups: Vec::new() }
     }
 }

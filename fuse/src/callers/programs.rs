@@ -1,11 +1,14 @@
 //! Which programs have which files open: a lock covers the files of its own program, and no others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use cairn_engine::LeaseCursor;
 
-use crate::callers::credentials::Caller;
 use crate::callers::proc;
+use crate::device::request::Caller;
+use crate::options::MountOptions;
+use crate::quirks::file_server;
 
 /// The user of a file or a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +35,24 @@ impl Program {
     pub(crate) fn user(self) -> Option<u32> {
         if let Program::User(user) = self { Some(user) } else { None }
     }
+
+    /// Whether the program is a [file server](file_server). Reads `/proc` at most once for a run of calls about one ordinary process.
+    pub(crate) fn is_file_server(self, options: &MountOptions) -> bool {
+        options.is_for_file_server() || self.process().is_some_and(is_kernel_thread)
+    }
+}
+
+fn is_kernel_thread(process: u32) -> bool {
+    static LAST_PROGRAM: AtomicU32 = AtomicU32::new(0);
+    if LAST_PROGRAM.load(Ordering::Relaxed) == process {
+        return false;
+    }
+
+    let is_kernel = proc::read(process, "stat").is_some_and(|stat| file_server::is_kernel_server(&stat));
+    if !is_kernel {
+        LAST_PROGRAM.store(process, Ordering::Relaxed);
+    }
+    is_kernel
 }
 
 /// The programs that use the open files of a mount. Pure.
@@ -172,5 +193,10 @@ mod tests {
         assert_eq!(programs.users_of(7), [PARENT].into());
         programs.close(7, 1);
         assert!(programs.files.is_empty() && programs.unchecked.is_empty());
+    }
+
+    #[test]
+    fn this_process_is_no_kernel_thread() {
+        assert!(!is_kernel_thread(std::process::id()));
     }
 }

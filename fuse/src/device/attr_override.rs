@@ -1,17 +1,7 @@
 //! Shows every file with another owner, group or permissions: the options `uid`, `gid` and `umask`.
 
 use crate::device::reply::Stat;
-
-/// The owner, group and permissions to show for every inode. The stored ones do not change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AttrOverride {
-    /// The owner.
-    pub uid: Option<u32>,
-    /// The group.
-    pub gid: Option<u32>,
-    /// The permission bits that are not shown; all others are.
-    pub umask: Option<u32>,
-}
+use crate::options::AttrOverride;
 
 impl AttrOverride {
     /// Whether all attributes are shown as they are stored.

@@ -17,7 +17,6 @@ use bytes::{Buf, Bytes};
 
 use super::Node;
 use super::init::{INIT_EXT, Offer};
-use crate::callers::credentials::Caller;
 
 /// The names of operations by their codes; those that are not answered, or not known, are empty.
 #[rustfmt::skip]
@@ -29,6 +28,15 @@ pub(crate) const OP_NAMES: &[&str] = &[
     "poll", "", "", "fallocate", "readdirplus", "rename2", "lseek", "copy_file_range", "", "",
     "syncfs",
 ];
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caller {
+    pub uid: u32,
+    pub gid: u32,
+    /// The caller's process, 0 if it is in a namespace that is not visible from here.
+    pub pid: u32,
+}
 
 /// What all requests have.
 #[derive(Clone, Copy, Debug)]

@@ -1,9 +1,14 @@
 //! Open files and directories, by the kernel's file handles.
+//!
+//! [`open_files`] has the files, [`verdicts`] fails those that have lost writes, and [`overwrites`] follows their writers.
+//! [`directory`] and [`directory_passes`] have the positions of listings.
 
 pub(crate) mod directory;
 pub(crate) mod directory_passes;
 pub(crate) mod export_handles;
+pub(crate) mod open_files;
 pub(crate) mod overwrites;
+pub(crate) mod verdicts;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,12 +19,16 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::callers::programs::Program;
 use crate::handles::directory_passes::SharedStream;
-use crate::kernel_cache::PageDrop;
 use crate::ledger::Recorded;
 use crate::ledger::entries::{DirectoryEntry, FileEntry};
 
 /// Each process of a mount has 2 to this power numbers of its own.
 const NUMBER_BITS: u32 = 44;
+
+/// An open that has the kernel drop the pages. The kernel does so after the reply, and other opens can return meanwhile. So the
+/// old pages are gone only when a request comes through the new descriptor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PageDrop(pub u64);
 
 /// An open file description.
 pub(crate) struct FileHandle {

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use cairn_engine::{Author, File, Writer};
 use futures::future::join_all;
 
-use crate::callers::credentials::Caller;
 use crate::callers::proc::process_of;
 use crate::callers::programs::Program;
+use crate::device::request::Caller;
 use crate::handles::FileHandle;
-use crate::mount::state::MountState;
+use crate::handles::open_files::OpenFiles;
 
 impl FileHandle {
     /// Tells a successor who has an unfinished overwrite through this handle.
@@ -58,7 +58,7 @@ impl FileHandle {
     }
 }
 
-impl MountState {
+impl OpenFiles {
     /// Ends the overwrites of a thread that gives up an exclusive lock, in the files that the lock covers.
     pub(crate) async fn end_overwrites_at_unlock(&self, thread: u32, inodes: &BTreeSet<u64>) {
         let mut due: Vec<_> = inodes.iter().flat_map(|&inode| self.handles_of(inode)).collect();
@@ -69,7 +69,7 @@ impl MountState {
 
     /// Goes on with the overwrites of a predecessor, and removes the marks of those that have ended.
     pub(crate) fn inherit_overwrites(&self) {
-        let mut handles = self.files.all();
+        let mut handles = self.open.all();
         handles.retain(|handle| handle.writable);
         handles.iter().for_each(|handle| {
             handle.file.inherit_overwrite(handle.entry.get().rewriter.map(Author::Thread))

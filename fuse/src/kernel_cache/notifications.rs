@@ -6,21 +6,38 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_engine::File;
+use cairn_engine::{Cluster, File};
 use cairn_proto::{ErrorCode, Result};
 
 use super::shell::READ_CHECK_INTERVAL;
 use super::{ALL, Decision, Event, Inode, Pending};
+use crate::callers::activity::Activity;
 use crate::device::{Device, Node};
-use crate::mount::state::MountState;
+use crate::handles::open_files::OpenFiles;
+use crate::kernel_cache::{KernelCache, KnownAttrs};
+use crate::options::MountOptions;
 
 /// Longest wait for a notification before the reply to a write, which may have locked one of the pages.
 const LOCKED_PAGE_WAIT: Duration = Duration::from_millis(100);
 
-impl MountState {
+/// Keeps the kernel's pages and sizes of open files in step with the cluster. [`KernelCache`] has the record that it acts on.
+pub(crate) struct PageCache {
+    pub cluster: Cluster,
+    pub options: Arc<MountOptions>,
+    pub device: Arc<Device>,
+    /// See [`MountEntry::device_number`](crate::ledger::entries::MountEntry::device_number).
+    pub device_number: String,
+    /// Generation of all inodes but the root.
+    pub generation: u64,
+    pub activity: Arc<Activity>,
+    pub files: Arc<OpenFiles>,
+    pub cache: Arc<KernelCache>,
+    pub attrs: Arc<KnownAttrs>,
+}
+
+impl PageCache {
     /// Returns the size of an open file, if the kernel's may be larger.
     fn lowered_size(&self, inode: u64) -> Option<u64> {
         let most = self.cache.get(inode, |it| it.size.most);
@@ -44,16 +61,12 @@ impl MountState {
     pub(crate) async fn bypass_pages(&self, inode: u64, range: Range<u64>) {
         // First, so that an open either finds this or is found.
         self.cache.tell(inode, Event::Bypassed);
-        if self.has_page_user(inode)
+        if self.files.has_page_user(inode)
             && let Err(error) = Box::pin(self.invalidate_pages(inode, range)).await
         {
             tracing::warn!(inode, %error, "overwritten pages not dropped; the next refresh drops them");
             self.cache.tell(inode, Event::PagesInvalid);
         }
-    }
-
-    pub(crate) fn has_page_user(&self, inode: u64) -> bool {
-        self.handles_of(inode).iter().any(|handle| handle.uses_pages.load(Ordering::Acquire))
     }
 
     /// Drops the last page before the reply to a change that has bypassed it, and makes the kernel raise its size to `end`.
@@ -67,13 +80,13 @@ impl MountState {
     }
 
     /// To be called before the reply to a change of the content. It makes the kernel skip a `gap` after its old size.
-    pub(crate) async fn after_own_change(self: &Arc<MountState>, node: Node, gap: Range<u64>) {
+    pub(crate) async fn after_own_change(self: &Arc<PageCache>, node: Node, gap: Range<u64>) {
         let inode = node.inode();
         if self.cache.get(inode, Inode::has_aliases) {
             Box::pin(self.drop_outdated_pages(inode, ALL, Some(node))).await;
         } else if !gap.is_empty() && self.has_changed_pages(inode) {
             // Another client may have filled it, and the old last page has zeros there.
-            if self.handles_of(inode).iter().any(|handle| handle.readable) {
+            if self.files.handles_of(inode).iter().any(|handle| handle.readable) {
                 Box::pin(self.drop_outdated_pages(inode, gap, None)).await;
             }
         }
@@ -81,16 +94,16 @@ impl MountState {
 
     /// Drops pages of all nodes of a file but the `current` one, before the reply to a change.
     pub(crate) async fn drop_outdated_pages(
-        self: &Arc<MountState>,
+        self: &Arc<PageCache>,
         inode: u64,
         range: Range<u64>,
         current: Option<Node>,
     ) {
-        let mount = Arc::clone(self);
+        let pages = Arc::clone(self);
         let others = move |device: &Device, node| {
             if Some(node) == current { Ok(()) } else { device.invalidate_pages(node, range.clone()) }
         };
-        let task = cairn_host::spawn(async move { mount.notify_pages(inode, others).await });
+        let task = cairn_host::spawn(async move { pages.notify_pages(inode, others).await });
         // The pages count as changed, so after an error the next refresh drops them.
         let _ = tokio::time::timeout(LOCKED_PAGE_WAIT, task).await;
     }
@@ -101,13 +114,13 @@ impl MountState {
     }
 
     /// Has the kernel drop the pages of expired sessions. Changed ones are refused, which is a loss of the file.
-    pub(crate) fn discard_expired_pages(self: &Arc<MountState>) {
+    pub(crate) fn discard_expired_pages(self: &Arc<PageCache>) {
         let session = self.cluster.sessions_lost();
         for inode in self.cache.expired_before(session) {
-            let mount = Arc::clone(self);
+            let pages = Arc::clone(self);
             cairn_host::spawn(async move {
-                match mount.invalidate_pages(inode, ALL).await {
-                    Ok(()) => mount.cache.tell(inode, Event::ExpiredPagesDropped { session }),
+                match pages.invalidate_pages(inode, ALL).await {
+                    Ok(()) => pages.cache.tell(inode, Event::ExpiredPagesDropped { session }),
                     Err(error) => {
                         tracing::warn!(%error, "pages of an expired session not dropped; writes through mappings fail")
                     }
@@ -137,7 +150,7 @@ impl MountState {
         version.is_some_and(|version| self.cache.get(inode, |it| it.pages.are_older_than(version)))
     }
 
-    /// As [`MountState::has_changed_pages`], but an own commit whose outcome is still on its way does not count.
+    /// As [`PageCache::has_changed_pages`], but an own commit whose outcome is still on its way does not count.
     pub(crate) async fn must_drop_pages(&self, inode: u64) -> bool {
         if !self.has_changed_pages(inode) {
             return false;
@@ -181,7 +194,7 @@ impl MountState {
         }
 
         // Whatever size was sent before: the kernel may have ignored it.
-        if attr.size > 0 && !self.is_open_with_loss(inode) {
+        if attr.size > 0 && !self.files.is_open_with_loss(inode) {
             self.raise_size(&turn, file.clone(), attr.size - 1).await?;
         }
 
@@ -254,5 +267,12 @@ impl MountState {
         };
         notified
             .map_err(|error| ErrorCode::Io.because(format!("the kernel's pages of inode {inode}: {error}")))
+    }
+
+    /// Has reads check the kernel's size if this truncation lowers it under a reader.
+    pub(crate) fn before_truncation(&self, file: &File, size: u64) {
+        if self.files.handles_of(file.inode()).iter().any(|handle| handle.readable) {
+            self.cache.tell(file.inode(), Event::Truncating { size });
+        }
     }
 }

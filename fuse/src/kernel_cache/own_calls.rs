@@ -25,7 +25,7 @@ use crate::callers::programs::Program;
 use crate::device::Node;
 use crate::device::reply::{Entry, KEEP_CACHE, NO_FLUSH, Opened, Reply, Stat};
 use crate::device::request::{Header, Operation};
-use crate::mount::state::MountState;
+use crate::kernel_cache::PageCache;
 
 /// Time after which a call is given up. It may wait for a lock in the kernel whose holder waits for the caller's request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -120,11 +120,11 @@ fn open_by_handle(root: &OwnedFd, node: Node, generation: u64) -> Option<OwnedFd
     }
 }
 
-impl MountState {
+impl PageCache {
     /// Returns the kernel's node of a file that `thread` uses; the kernel then ignores the replies in flight for it. `None`: the
     /// kernel is a model.
     pub(crate) async fn kernel_inode(
-        self: &Arc<MountState>,
+        self: &Arc<PageCache>,
         node: Node,
         thread: u32,
         root_lock: RootLock,
@@ -132,24 +132,24 @@ impl MountState {
         if self.device.kernel.file().is_none() {
             return Ok(None);
         }
-        let by_mount_point = move |mount: &MountState| {
+        let by_mount_point = move |pages: &PageCache| {
             let flags = OFlags::PATH | OFlags::CLOEXEC;
             let root_at = |point: &Path| {
                 let root = KernelInode(rustix::fs::open(point, flags, Mode::empty()).ok()?.into());
-                proc::is_on_device(&root.cached()?, &mount.fixed.device_number).then_some(root)
+                proc::is_on_device(&root.cached()?, &pages.device_number).then_some(root)
             };
             // The mount may have been moved, or be left only as a bind mount.
-            let root = root_at(&mount.options.mount_point).or_else(|| {
+            let root = root_at(&pages.options.mount_point).or_else(|| {
                 mounts()
                     .iter()
-                    .filter(|it| it.device == mount.fixed.device_number)
+                    .filter(|it| it.device == pages.device_number)
                     .find_map(|it| root_at(&it.mount_point))
             })?;
-            if let Some(file) = open_by_handle(&root.0, node, mount.generation) {
-                mount.cache.tell(node.inode(), Event::AttrOutdated(None));
+            if let Some(file) = open_by_handle(&root.0, node, pages.generation) {
+                pages.cache.tell(node.inode(), Event::AttrOutdated(None));
                 return Some(KernelInode(file.into()));
             }
-            if let Some(file) = mount.open_in_proc(node, thread) {
+            if let Some(file) = pages.open_in_proc(node, thread) {
                 return Some(file);
             }
             if root_lock == RootLock::Held {
@@ -160,7 +160,7 @@ impl MountState {
             Some(KernelInode(rustix::fs::openat(&root.0, name, flags, Mode::empty()).ok()?.into()))
         };
         let open =
-            move |mount: &MountState| by_mount_point(mount).or_else(|| mount.open_in_proc(node, thread));
+            move |pages: &PageCache| by_mount_point(pages).or_else(|| pages.open_in_proc(node, thread));
         let cause = match timeout(CALL_TIMEOUT, self.own_call(Call::Lookup(node), open).await).await {
             Ok(Ok(Some(kernel))) => return Ok(Some(kernel)),
             Ok(Ok(None)) => {
@@ -178,26 +178,28 @@ impl MountState {
         if !proc::is_usable() || self.cache.get(inode, Inode::has_aliases) {
             return None;
         }
-        let users = self.programs.lock().users_of(inode);
+        let users = self.files.programs.lock().users_of(inode);
         let found = [thread]
             .into_iter()
             .chain(users.into_iter().filter_map(Program::process))
             .flat_map(proc::file_links)
-            .find_map(|link| open_if_same(&link, inode, &self.fixed.device_number))?;
+            .find_map(|link| open_if_same(&link, inode, &self.device_number))?;
         self.cache.tell(inode, Event::AttrOutdated(None));
         Some(found)
     }
 
     /// Gives the kernel the rights of an open file, and its size if that is lower; only the latter drops pages. False: the kernel
     /// ignores all replies, as it does while a write beyond its size is under way.
-    pub(crate) async fn correct(self: &Arc<MountState>, inode: u64, kernel: &KernelInode) -> bool {
+    pub(crate) async fn correct(self: &Arc<PageCache>, inode: u64, kernel: &KernelInode) -> bool {
         let is_correct = || {
-            self.cluster.opened(inode).is_none_or(|open| kernel.agrees_with(&self.kernel_attr(&open.attr())))
+            self.cluster
+                .opened(inode)
+                .is_none_or(|open| kernel.agrees_with(&self.attrs.kernel_attr(&open.attr())))
         };
         let ask = async {
             for _ in (0..MAX_REPLIES).take_while(|_| !is_correct()) {
                 let own = kernel.clone();
-                let stat = move |_: &MountState| own.stat(AtFlags::STATX_FORCE_SYNC);
+                let stat = move |_: &PageCache| own.stat(AtFlags::STATX_FORCE_SYNC);
                 let mut call = self.own_call(Call::Correct(kernel.clone()), stat).await;
                 // After it has set the size, the call waits for the pages that are being read, which may be the caller's.
                 while timeout(CHECK_INTERVAL, &mut call).await.is_err() && !is_correct() {}
@@ -208,21 +210,21 @@ impl MountState {
     }
 
     async fn own_call<T: Send + 'static>(
-        self: &Arc<MountState>,
+        self: &Arc<PageCache>,
         call: Call,
-        work: impl FnOnce(&MountState) -> T + Send + 'static,
+        work: impl FnOnce(&PageCache) -> T + Send + 'static,
     ) -> JoinHandle<T> {
-        let (mount, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
+        let (pages, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
         tokio::task::spawn_blocking(move || {
             let _notifying = notifying;
-            mount.cache.own_calls.during(call, || work(&mount))
+            pages.cache.own_calls.during(call, || work(&pages))
         })
     }
 
     /// Writes back those of these files that can be changed through a mapping, and returns them. The kernel does not say
     /// which are mapped.
     pub(crate) async fn write_pages_back(
-        self: &Arc<MountState>,
+        self: &Arc<PageCache>,
         mut inodes: Vec<u64>,
         root_lock: RootLock,
     ) -> Result<Vec<u64>> {
@@ -230,9 +232,9 @@ impl MountState {
         inodes.retain(|&inode| self.cache.get(inode, Inode::is_mappable) && has_bytes(inode));
         for &inode in &inodes {
             if !self.sync_pages(inode, root_lock).await {
-                let mount = self.clone();
+                let pages = self.clone();
                 // In a task of its own, which outlasts the deadline of the request.
-                let task = cairn_host::spawn(async move { mount.invalidate_pages(inode, ALL).await });
+                let task = cairn_host::spawn(async move { pages.invalidate_pages(inode, ALL).await });
                 task.await
                     .map_err(|error| ErrorCode::Io.because(format!("writing pages back: {error}")))??;
             }
@@ -241,7 +243,7 @@ impl MountState {
     }
 
     /// False if the mount is restarting or cannot open the file, or pages were refused.
-    async fn sync_pages(self: &Arc<MountState>, inode: u64, root_lock: RootLock) -> bool {
+    async fn sync_pages(self: &Arc<PageCache>, inode: u64, root_lock: RootLock) -> bool {
         let Ok(_syncing) = self.activity.syncing.try_read() else { return false };
         self.await_short_reads(inode).await;
         for node in self.cache.get(inode, Inode::all_nodes) {
@@ -252,12 +254,12 @@ impl MountState {
         true
     }
 
-    async fn sync_node(self: &Arc<MountState>, node: Node, root_lock: RootLock) -> bool {
+    async fn sync_node(self: &Arc<PageCache>, node: Node, root_lock: RootLock) -> bool {
         let Ok(Some(kernel)) = self.kernel_inode(node, 0, root_lock).await else { return false };
-        let (mount, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
+        let (pages, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
         let sync = move || {
             let _notifying = notifying;
-            mount.cache.own_calls.during(Call::Sync, || kernel.open().and_then(|file| file.sync_data()))
+            pages.cache.own_calls.during(Call::Sync, || kernel.open().and_then(|file| file.sync_data()))
         };
         self.device.in_notifier(sync).await.is_ok()
     }
@@ -265,7 +267,7 @@ impl MountState {
     /// Returns the reply to a request of such a call.
     pub(crate) fn reply_to_own_call(&self, header: &Header, operation: &Operation) -> Option<Reply> {
         let call = self.cache.own_calls.0.read().get(&header.caller.pid)?.clone();
-        let stat_of = |node: Node| Some(self.kernel_attr(&self.cluster.opened(node.inode())?.attr()));
+        let stat_of = |node: Node| Some(self.attrs.kernel_attr(&self.cluster.opened(node.inode())?.attr()));
         match (call, operation) {
             // No directory has this handle.
             (Call::Lookup(_), Operation::OpenDir { .. }) => {

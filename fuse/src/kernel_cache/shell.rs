@@ -16,6 +16,8 @@ use super::ttl::Ttl;
 use super::{Decision, Event, Inode};
 use crate::device::reply::{Reply, Stat};
 use crate::device::{Device, Node};
+use crate::handles::FileHandle;
+use crate::kernel_cache::dentries::Name;
 use crate::ledger::Ledger;
 use crate::ledger::entries::{ALIAS, REMOVED};
 use crate::options::MountOptions;
@@ -197,6 +199,28 @@ impl KernelCache {
                 return;
             }
             tokio::time::sleep(REPEAT_DELAY).await;
+        }
+    }
+
+    /// Records a request through a descriptor, which shows that its open has returned.
+    pub(crate) fn confirm_open(&self, handle: &FileHandle) {
+        let drop = handle.page_drop.lock().take();
+        if let Some(drop) = drop {
+            self.tell(handle.file.inode(), Event::DropConfirmed(drop));
+        }
+    }
+
+    /// Records that a descriptor of the handle is closed.
+    pub(crate) fn note_close(&self, handle: &FileHandle) {
+        if !handle.was_closed.swap(true, Ordering::AcqRel) && handle.can_change_pages() {
+            self.tell(handle.file.inode(), Event::DescriptorClosed);
+        }
+    }
+
+    /// To be called before a name is removed or replaced.
+    pub(crate) fn keep_last_attr(&self, name: Name<'_>) {
+        if let Some(inode) = self.dentries.inode_at(name) {
+            self.tell(inode, Event::Unlinking);
         }
     }
 }

@@ -1,20 +1,27 @@
 //! For how long the kernel may cache a name and attributes, and the replies that give it both.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_engine::LOAN;
 use cairn_engine::write_back::UNKNOWN_FILES;
+use cairn_engine::{Cluster, LOAN};
+use cairn_host::clock::{Clock, RealClock};
 use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::snapshot::{is_inside, parts};
+use cairn_proto::{Error, ErrorCode, Result};
 use tokio::time::Instant;
 
 use super::dentries::{Dentry, Name};
 use super::{Decision, Event, Inode};
-use crate::device::Node;
 use crate::device::reply::{Entry, Stat};
-use crate::mount::state::MountState;
+use crate::device::request::{Caller, Change, Time};
+use crate::device::{Device, Node};
+use crate::handles::open_files::OpenFiles;
+use crate::kernel_cache::last_paths::LastPaths;
+use crate::kernel_cache::{KernelCache, KnownAttrs, PageCache};
+use crate::options::MountOptions;
 
 /// Longest `attr_ttl` and `entry_ttl` that only limit a loan. Who asks for more accepts that the kernel's copy is old.
 const MAX_EXACT_TTL: Duration = Duration::from_secs(1);
@@ -58,7 +65,21 @@ fn can_be_moved(attr: &Attr) -> bool {
     attr.kind() == FileKind::Directory && !is_inside(attr.inode)
 }
 
-impl MountState {
+/// Makes the replies that give the kernel names and attributes, and records them.
+pub(crate) struct Replies {
+    pub cluster: Cluster,
+    pub options: Arc<MountOptions>,
+    pub device: Arc<Device>,
+    /// Generation of all inodes but the root.
+    pub generation: u64,
+    pub files: Arc<OpenFiles>,
+    pub cache: Arc<KernelCache>,
+    pub last_paths: Arc<LastPaths>,
+    pub attrs: Arc<KnownAttrs>,
+    pub pages: Arc<PageCache>,
+}
+
+impl Replies {
     /// Returns the time for which the kernel may cache attributes that were just received.
     pub(crate) fn attr_ttl(&self, attr: &Attr) -> Duration {
         let is_lent = self.cache.attr_ttl.is_exact && self.cluster.lend(attr, None);
@@ -73,7 +94,7 @@ impl MountState {
             [attr.inode, UNKNOWN_FILES].iter().any(|&inode| self.cluster.loss_of(inode).is_some());
         // Only the reply to `stat` has the mode that follows the list.
         let has_other_mode = self.options.ganesha && attr.acl;
-        if has_alias || is_damaged || has_other_mode || self.has_changed_pages(attr.inode) {
+        if has_alias || is_damaged || has_other_mode || self.pages.has_changed_pages(attr.inode) {
             Duration::ZERO
         } else {
             self.cache.attr_ttl.of(attr.inode, is_lent)
@@ -86,14 +107,14 @@ impl MountState {
         self.record_entry(name, node, attr, thread, is_lent)
     }
 
-    /// As [`MountState::entry`], for a name in a listing that was requested `age` ago. `None` if the kernel may not
+    /// As [`Replies::entry`], for a name in a listing that was requested `age` ago. `None` if the kernel may not
     /// cache it: it would apply the attributes all the same.
     pub(crate) fn listed_entry(&self, name: Name<'_>, attr: &Attr, age: Duration) -> Option<Entry> {
         let is_lent = self.borrow(name, attr);
         let left =
             |ttl: Ttl| ttl.of(attr.inode, is_lent).saturating_sub(if is_lent { Duration::ZERO } else { age });
         let (entry_ttl, attr_ttl) = (left(self.cache.entry_ttl), left(self.cache.attr_ttl));
-        if (entry_ttl.is_zero() && attr_ttl.is_zero()) || self.is_open_with_loss(attr.inode) {
+        if (entry_ttl.is_zero() && attr_ttl.is_zero()) || self.files.is_open_with_loss(attr.inode) {
             return None;
         }
         if self.cache.get(attr.inode, |it| it.may_have_other_acl(attr)) {
@@ -162,7 +183,7 @@ impl MountState {
         Entry {
             node,
             generation: self.generation(attr.inode),
-            stat: self.kernel_attr(attr),
+            stat: self.attrs.kernel_attr(attr),
             ..Entry::default()
         }
     }
@@ -173,14 +194,15 @@ impl MountState {
             return entry;
         }
         let inode = entry.node.inode();
-        let ready = Event::EntryReady { stat: &entry.stat, has_changed_pages: self.has_changed_pages(inode) };
+        let ready =
+            Event::EntryReady { stat: &entry.stat, has_changed_pages: self.pages.has_changed_pages(inode) };
         match self.cache.decide(inode, ready) {
             Decision::Overtaken => Entry { attr_ttl: Duration::ZERO, ..entry },
             _ => entry,
         }
     }
 
-    /// As [`MountState::show_entry`], for a request for attributes while the pages are current.
+    /// As [`Replies::show_entry`], for a request for attributes while the pages are current.
     pub(crate) fn show_attr(
         &self,
         inode: u64,
@@ -192,6 +214,55 @@ impl MountState {
             Decision::Overtaken => (stat, Duration::ZERO),
             _ => (stat, ttl),
         }
+    }
+
+    /// Returns the time for which the kernel may cache the attributes in a reply that it applies in any case:
+    /// it may have been made to drop them meanwhile, because another client wrote.
+    pub(crate) fn ttl_of_changed(&self, attr: &Attr) -> Duration {
+        let may_be_old = attr.kind() == FileKind::File && !self.cluster.is_own(attr.inode);
+        if may_be_old { Duration::ZERO } else { self.attr_ttl(attr) }
+    }
+
+    /// Whether `error` says that a node is removed which a program still uses.
+    pub(crate) fn is_removed(&self, node: Node, error: &Error) -> bool {
+        error.code == ErrorCode::Stale && self.attr_of_removed(node, Change::default(), error.clone()).is_ok()
+    }
+
+    /// Returns the attributes of a node after `change`, if `error` says that it is removed; else the error.
+    pub(crate) fn attr_of_removed(&self, node: Node, change: Change, error: Error) -> Result<Stat> {
+        // If the caller may have come by a cached name, `ESTALE` makes the kernel look it up again.
+        let is_unnamed = error.code == ErrorCode::Stale
+            && node.0 != self.device.root()
+            && self.cache.entry_ttl.is_exact()
+            && self.cache.dentries.of(node, |_| true).is_empty();
+        let last = self.cache.get(node.inode(), |it| it.nodes.last_stat(node));
+        let last = last.filter(|_| is_unnamed && self.options.default_permissions).ok_or(error)?;
+        let time = |time| match time {
+            Time::Now => RealClock.now_ns(),
+            Time::At(time_ns) => time_ns,
+        };
+        Ok(Stat {
+            nlink: 0,
+            mode: change.mode.map_or(last.mode, |mode| last.mode & libc::S_IFMT | mode & 0o7777),
+            uid: change.uid.unwrap_or(last.uid),
+            gid: change.gid.unwrap_or(last.gid),
+            atime_ns: change.atime.map_or(last.atime_ns, time),
+            mtime_ns: change.mtime.map_or(last.mtime_ns, time),
+            ..last
+        })
+    }
+
+    /// Returns the reply to a request that has created an inode.
+    pub(crate) fn created_entry(&self, caller: Caller, name: Name<'_>, attr: &Attr) -> Entry {
+        self.cache.tell(attr.inode, Event::AttrFetched(attr));
+        self.entry(name, self.cache.get(attr.inode, Inode::current_node), attr, caller.pid)
+    }
+
+    /// Returns the generation that the kernel gets with an inode.
+    pub(crate) fn generation(&self, inode: u64) -> u64 {
+        // The kernel created the root before its first request, and another generation means
+        // another inode to it.
+        if inode == self.device.root() { 0 } else { self.generation }
     }
 }
 

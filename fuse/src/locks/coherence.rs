@@ -17,8 +17,8 @@ use super::{LockRequest, RELEASE_RETRY_DELAY, is_in_doubt, whole_file};
 use crate::callers::programs::Program;
 use crate::handles::FileHandle;
 use crate::kernel_cache::RootLock;
+use crate::locks::Locking;
 use crate::locks::table::LockOwner;
-use crate::mount::state::MountState;
 
 /// Sets the errors apart that end when there is room.
 fn lack_of_room(result: Result<()>) -> Result<Option<Error>> {
@@ -28,10 +28,10 @@ fn lack_of_room(result: Result<()>) -> Result<Option<Error>> {
     }
 }
 
-impl MountState {
+impl Locking {
     /// Commits what was written under the locks that a request of `thread` gives up. Returns the cause if bytes wait for room.
     pub(super) async fn flush_locked(
-        self: &Arc<MountState>,
+        self: &Arc<Locking>,
         handle: &FileHandle,
         request: LockRequest,
         thread: u32,
@@ -47,7 +47,7 @@ impl MountState {
             if is_starved && handle.file.dirty_bytes() > 0 && !self.cluster.is_own(inode) {
                 return handle.check_usable().map(|()| Some(no_space()));
             }
-            lack_of_room(self.flush(handle).await).and_then(|lack| match lack {
+            lack_of_room(self.losses.flush(handle).await).and_then(|lack| match lack {
                 Some(_) => handle.check_usable().map(|()| lack),
                 None => Ok(None),
             })
@@ -59,13 +59,13 @@ impl MountState {
         let covered = self.covered_files(request.owner);
         let written = self.write_covered_pages(&covered).await;
         handle.end_overwrite_of_mapping();
-        self.end_overwrites_at_unlock(thread, &covered).await;
+        self.files.end_overwrites_at_unlock(thread, &covered).await;
         let commit =
             async { if is_starved { Err(no_space()) } else { self.commit_covered(request.owner).await } };
         let (own, others) = tokio::join!(flush, commit);
         let lack = own.and(lack_of_room(others))?;
         // The lock may be held through a descriptor that only reads, or through one of another file.
-        written?.into_iter().find_map(|inode| self.lost_writes_of(inode)).map_or(Ok(lack), Err)
+        written?.into_iter().find_map(|inode| self.losses.lost_writes_of(inode)).map_or(Ok(lack), Err)
     }
 
     /// Sends the deferred unlocks and downgrades whose bytes can be committed now.
@@ -93,15 +93,15 @@ impl MountState {
     pub(super) fn check_refusals(&self, owner: LockOwner) -> Result<()> {
         let mut result = Ok(());
         for inode in self.locks.take_refusals(owner) {
-            self.lose_refused_pages(inode);
+            self.losses.lose_refused_pages(inode);
             result = self.cluster.loss_of(inode).map_or(result, |loss| Err(loss.error));
         }
         result
     }
 
-    /// As [`MountState::flush_locked`], for an owner whose `close` has written the pages of the locked file back. Fails only
+    /// As [`Locking::flush_locked`], for an owner whose `close` has written the pages of the locked file back. Fails only
     /// if bytes are left: files report their losses themselves.
-    pub(super) async fn flush_closed(self: &Arc<MountState>, owner: LockOwner) -> Result<()> {
+    pub(super) async fn flush_closed(self: &Arc<Locking>, owner: LockOwner) -> Result<()> {
         if self.locks.exclusive_within(owner, &whole_file(LockMode::Unlocked)).is_empty() {
             return Ok(());
         }
@@ -113,29 +113,30 @@ impl MountState {
 
     /// A changed page that stayed would be written back whole, over the next holder's bytes. Returns the files whose loss fails
     /// the unlock.
-    async fn write_covered_pages(self: &Arc<MountState>, covered: &BTreeSet<u64>) -> Result<Vec<u64>> {
-        let written = self.write_pages_back(covered.iter().copied().collect(), RootLock::Free).await?;
-        written.iter().for_each(|&inode| self.lose_refused_pages(inode));
+    async fn write_covered_pages(self: &Arc<Locking>, covered: &BTreeSet<u64>) -> Result<Vec<u64>> {
+        let written = self.pages.write_pages_back(covered.iter().copied().collect(), RootLock::Free).await?;
+        written.iter().for_each(|&inode| self.losses.lose_refused_pages(inode));
         Ok(written)
     }
 
     /// Finds the files that a process has inherited, at its first lock: no request has told of them.
     pub(super) async fn list_inherited_files(&self, program: Program) {
-        let Some(process) = program.process().filter(|it| !self.programs.lock().listed.contains(it)) else {
+        let Some(process) = program.process().filter(|it| !self.files.programs.lock().listed.contains(it))
+        else {
             return;
         };
-        let device_number = self.fixed.device_number.clone();
+        let device_number = self.device_number.clone();
         let inodes =
             tokio::task::spawn_blocking(move || crate::callers::proc::open_inodes(process, &device_number))
                 .await;
-        let mut programs = self.programs.lock();
+        let mut programs = self.files.programs.lock();
         inodes.into_iter().flatten().for_each(|inode| programs.inherit(inode, program));
         programs.listed.insert(process);
     }
 
     pub(super) fn covered_files(&self, owner: LockOwner) -> BTreeSet<u64> {
         let programs = self.locks.programs_of(owner);
-        let mut files = self.programs.lock().files_of(&programs);
+        let mut files = self.files.programs.lock().files_of(&programs);
         files.insert(owner.inode);
         files
     }
@@ -145,8 +146,8 @@ impl MountState {
         let programs = self.locks.programs_of(owner);
         move |inode| {
             inode == owner.inode
-                || !self.is_open(inode)
-                || programs.iter().any(|&program| self.programs.lock().uses(program, inode))
+                || !self.files.is_open(inode)
+                || programs.iter().any(|&program| self.files.programs.lock().uses(program, inode))
         }
     }
 
@@ -162,9 +163,9 @@ impl MountState {
     pub(super) async fn refresh_covered(&self, owner: LockOwner) -> Result<()> {
         let refresh = |file: File| async move {
             // This recalls a delegated file: its writer may have held a shared lock, or none.
-            match Box::pin(self.refresh(&file)).await {
+            match Box::pin(self.attrs.refresh(&file)).await {
                 Err(error) if !error.code.is_final() => return Err(error),
-                _ => self.refresh_changed_pages(file.inode()).await,
+                _ => self.pages.refresh_changed_pages(file.inode()).await,
             }
             Ok(())
         };
@@ -174,12 +175,13 @@ impl MountState {
     /// Returns the covered files of which another client may have a later state than the kernel.
     fn outdated_files(&self, owner: LockOwner) -> Vec<File> {
         let has_current_pages = |inode| {
-            !self.has_changed_pages(inode) && self.cache.get(inode, |it| it.pages.pending_drop).is_none()
+            !self.pages.has_changed_pages(inode)
+                && self.cache.get(inode, |it| it.pages.pending_drop).is_none()
         };
         let is_leased = |inode| self.cluster.opened(inode).is_some_and(|file| self.cluster.is_leased(&file));
 
         let own = self.locks.programs_of(owner);
-        let mut programs = self.programs.lock();
+        let mut programs = self.files.programs.lock();
         let ended = self.cluster.ended_leases(&mut programs.cursor);
         programs.mark_unchecked(ended);
         let mut inodes = programs

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 
-use crate::callers::credentials::Caller;
 use crate::callers::programs::Program;
+use crate::device::request::Caller;
 use crate::kernel_cache::{ALL, Inode};
-use crate::mount::state::MountState;
+use crate::locks::Locking;
 
 #[derive(Default)]
 pub(crate) struct Fence {
@@ -53,14 +53,14 @@ impl Fence {
         self.lost.lock().entry(handle).or_default().insert(program);
     }
 
-    /// Records the requester for [`MountState::check_fence_of_request`].
+    /// Records the requester for [`Locking::check_fence_of_request`].
     pub(crate) fn begin_change(&self, request: u64, requester: Requester) -> PendingChange<'_> {
         self.changes.lock().insert(request, requester);
         PendingChange(self, request)
     }
 }
 
-impl MountState {
+impl Locking {
     /// Fails if the program of a change has lost an exclusive lock; waits while that is not known.
     pub(crate) async fn check_fence(&self, origin: Origin) -> Result<()> {
         // Pages are bound to their session, and a timeout would lose them.
@@ -88,8 +88,8 @@ impl MountState {
 
         self.requests.interrupts.check_awaited(request)?;
         if !is_write {
-            self.check_unblocked(caller)?;
-        } else if let Some(handle) = handle.and_then(|handle| self.files.get(handle)) {
+            self.losses.check_unblocked(caller)?;
+        } else if let Some(handle) = handle.and_then(|handle| self.files.open.get(handle)) {
             handle.check_usable()?;
         }
         self.check_fence_now(Origin::Call(caller))?;
@@ -101,7 +101,7 @@ impl MountState {
         }
     }
 
-    /// As [`MountState::check_fence`], for an expiry that the client knows of.
+    /// As [`Locking::check_fence`], for an expiry that the client knows of.
     pub(crate) fn check_fence_now(&self, origin: Origin) -> Result<()> {
         if let Some(session) = self.locks.session_of_exclusive()
             && self.cluster.session_id() != Some(session)
@@ -115,11 +115,12 @@ impl MountState {
 
         let mut authors: BTreeSet<Program> = match origin {
             Origin::Call(caller) => [Program::of(caller)].into(),
-            Origin::Pages(inode) => self.programs.lock().users_of(inode),
+            Origin::Pages(inode) => self.files.programs.lock().users_of(inode),
         };
-        authors.retain(|&author| !self.is_file_server(author));
+        authors.retain(|&author| !author.is_file_server(&self.options));
 
-        let applies = |handle: u64| matches!(origin, Origin::Pages(_)) || self.files.get(handle).is_some();
+        let applies =
+            |handle: u64| matches!(origin, Origin::Pages(_)) || self.files.open.get(handle).is_some();
         if self
             .locks
             .fence
@@ -145,11 +146,11 @@ impl MountState {
         for (number, programs) in holders {
             // Under the lock, so that a release either precedes this or finds the number.
             let mut lost = self.locks.fence.lost.lock();
-            let Some(handle) = self.files.get(number) else { continue };
+            let Some(handle) = self.files.open.get(number) else { continue };
             lost.entry(number).or_default().extend(&programs);
             drop(lost);
             handle.entry.update(|entry| entry.has_lost_exclusive_lock = true);
-            if !programs.iter().any(|&program| self.is_file_server(program)) {
+            if !programs.iter().any(|&program| program.is_file_server(&self.options)) {
                 tracing::error!(
                     inode = handle.file.inode(),
                     ?programs,
@@ -163,7 +164,7 @@ impl MountState {
     pub(super) async fn lower_fence(&self, number: u64) {
         let Some(programs) = self.locks.fence.lost.lock().get(&number).cloned() else { return };
         // Pages that were changed under the lost lock have to be refused, too.
-        let inodes = self.programs.lock().files_of(&programs);
+        let inodes = self.files.programs.lock().files_of(&programs);
         self.drop_mapped_pages(inodes).await;
         self.locks.fence.lost.lock().remove(&number);
     }
@@ -172,7 +173,7 @@ impl MountState {
     pub(super) async fn drop_mapped_pages(&self, mut inodes: BTreeSet<u64>) {
         inodes.retain(|&inode| self.cache.get(inode, Inode::is_mappable));
         for inode in inodes {
-            if let Err(error) = self.invalidate_pages(inode, ALL).await {
+            if let Err(error) = self.pages.invalidate_pages(inode, ALL).await {
                 tracing::warn!(inode, %error, "pages not dropped after a lost lock");
             }
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_engine::Locked;
+use cairn_engine::{Cluster, Locked};
 use cairn_proto::fs::{LockConflict, LockKind, LockMode, LockRange, SetLock};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Error, ErrorCode, Result, lock};
@@ -12,12 +12,16 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::fence::Origin;
 use self::waits::{MAX_QUERY_DELAY, interrupt_at, is_in_doubt, sleep_or_signal, until_free, with_deadline};
+use crate::callers::Requests;
 use crate::callers::interrupts::{INTERRUPT_TIMEOUT, Signal};
 use crate::callers::programs::Program;
 use crate::handles::FileHandle;
-use crate::kernel_cache::Event;
-use crate::locks::table::{LockOwner, ReleaseState, Waiter};
-use crate::mount::state::MountState;
+use crate::handles::open_files::OpenFiles;
+use crate::kernel_cache::last_paths::LastPaths;
+use crate::kernel_cache::{Event, KernelCache, KnownAttrs, PageCache};
+use crate::locks::table::{LockOwner, Locks, ReleaseState, Waiter};
+use crate::losses::Losses;
+use crate::options::MountOptions;
 
 mod coherence;
 pub(crate) mod fence;
@@ -67,7 +71,48 @@ fn whole_file(mode: LockMode) -> LockRange {
     LockRange { start: 0, end: lock::END_OF_FILE, mode: mode.into(), pid: 0 }
 }
 
-impl MountState {
+/// Takes and releases the locks in [`Locks`], and keeps the files coherent that they cover.
+pub(crate) struct Locking {
+    pub cluster: Cluster,
+    pub options: Arc<MountOptions>,
+    /// See [`MountEntry::device_number`](crate::ledger::entries::MountEntry::device_number).
+    pub device_number: String,
+    pub requests: Arc<Requests>,
+    pub files: Arc<OpenFiles>,
+    pub cache: Arc<KernelCache>,
+    pub last_paths: Arc<LastPaths>,
+    pub attrs: Arc<KnownAttrs>,
+    pub pages: Arc<PageCache>,
+    pub losses: Arc<Losses>,
+    pub locks: Arc<Locks>,
+}
+
+impl Locking {
+    /// Has the client report lost locks, and ask before it sends a change.
+    pub(crate) fn observe_cluster(self: &Arc<Locking>) {
+        let weak = Arc::downgrade(self);
+        self.cluster.on_session_lost(move |session| {
+            if let Some(locking) = weak.upgrade() {
+                let changed = locking.session_lost(session);
+                locking.pages.discard_expired_pages();
+                cairn_host::spawn(async move {
+                    for inode in changed {
+                        locking.pages.refresh_changed_pages(inode).await;
+                    }
+                });
+            }
+        });
+
+        let weak = Arc::downgrade(self);
+        self.cluster.on_revoked(move |locks| weak.upgrade().iter().for_each(|it| it.locks_revoked(locks)));
+
+        // A request may wait through an outage after its own check.
+        let weak = Arc::downgrade(self);
+        self.cluster.fence_changes(move |request| {
+            weak.upgrade().map_or(Ok(()), |locking| locking.check_fence_of_request(request))
+        });
+    }
+
     /// Returns a conflicting lock. Its process is named only if it is on this mount: others
     /// mean nothing here.
     pub(crate) async fn getlk(&self, request: LockRequest) -> Result<Option<LockRange>> {
@@ -89,14 +134,17 @@ impl MountState {
 
     /// Takes, changes or releases a lock. Returns false if another lock conflicts and `wait` is not set.
     pub(crate) async fn setlk(
-        self: &Arc<MountState>,
+        self: &Arc<Locking>,
         request: LockRequest,
         thread: u32,
         wait: bool,
         signal: &Signal,
     ) -> Result<bool> {
-        let handle =
-            self.files.get(request.handle).ok_or_else(|| ErrorCode::Invalid.because("a closed handle"))?;
+        let handle = self
+            .files
+            .open
+            .get(request.handle)
+            .ok_or_else(|| ErrorCode::Invalid.because("a closed handle"))?;
         if handle.has_lost_locks() {
             return Err(lost());
         }
@@ -162,7 +210,7 @@ impl MountState {
     }
 
     async fn try_lock(
-        self: &Arc<MountState>,
+        self: &Arc<Locking>,
         request: LockRequest,
         signal: &Signal,
         in_doubt: &mut bool,
@@ -203,7 +251,7 @@ impl MountState {
         let until = *history.close_deadline.get_or_insert_with(|| Instant::now() + RELEASE_WAIT);
         let mut seen = false;
         loop {
-            match self.locks.release_state(holder, |handle| self.files.get(handle).is_some()) {
+            match self.locks.release_state(holder, |handle| self.files.open.get(handle).is_some()) {
                 // The lock may have been released since the reply, but not repeatedly.
                 ReleaseState::Released => {
                     return Ok(seen || history.released.replace(holder.id) != Some(holder.id));
@@ -223,7 +271,7 @@ impl MountState {
     }
 
     async fn lock_blocking(
-        self: &Arc<MountState>,
+        self: &Arc<Locking>,
         request: LockRequest,
         signal: &Signal,
         in_doubt: &mut bool,
@@ -237,7 +285,7 @@ impl MountState {
                 Ok(Some(conflict)) => self.wait_until_free(&waiter, request, conflict, signal).await?,
                 Err(error) if error.code == ErrorCode::Interrupted => return Err(error),
                 Err(error) if is_in_doubt(&error) || error.code == ErrorCode::SessionExpired => {
-                    if self.files.get(request.handle).is_none_or(|handle| handle.has_lost_locks()) {
+                    if self.files.open.get(request.handle).is_none_or(|handle| handle.has_lost_locks()) {
                         return Err(lost());
                     }
                     sleep_or_signal(MAX_QUERY_DELAY, signal).await?;
@@ -282,7 +330,7 @@ impl MountState {
     /// Sends the request once, and returns the conflict if there is one. A signal ends the wait after a grace
     /// period; the request then continues in the background.
     async fn attempt(
-        self: &Arc<MountState>,
+        self: &Arc<Locking>,
         request: LockRequest,
         signal: &Signal,
         in_doubt: &mut bool,
@@ -318,64 +366,64 @@ impl MountState {
     }
 
     /// Sends the request in its own task, so that its result is recorded even if the caller stops waiting.
-    fn spawn_request(self: &Arc<MountState>, request: LockRequest) -> JoinHandle<Result<Locked>> {
-        let mount = self.clone();
+    fn spawn_request(self: &Arc<Locking>, request: LockRequest) -> JoinHandle<Result<Locked>> {
+        let locking = self.clone();
         cairn_host::spawn(async move {
-            let _guard = mount.locks.owner_mutex(request.owner).lock().await;
-            if mount.locks.is_marked_for_release(request.owner) {
+            let _guard = locking.locks.owner_mutex(request.owner).lock().await;
+            if locking.locks.is_marked_for_release(request.owner) {
                 // Left behind by an earlier owner with the same number.
-                mount.release_all(request.owner).await?;
+                locking.release_all(request.owner).await?;
             }
             let asked = std::time::Instant::now();
             let only_in = match request.range.mode() {
-                LockMode::Unlocked => mount.locks.session_of(request.owner),
+                LockMode::Unlocked => locking.locks.session_of(request.owner),
                 _ => None,
             };
-            mount.locks.record_request(
+            locking.locks.record_request(
                 request.owner,
-                mount.cluster.session_id().map(|session| (session, request.handle)),
+                locking.cluster.session_id().map(|session| (session, request.handle)),
             );
-            let answer = mount.send_request(request, only_in).await;
+            let answer = locking.send_request(request, only_in).await;
             let mut refreshed = Ok(());
             match &answer {
                 Ok(Locked::Done { session, attr }) => {
                     if request.range.mode() != LockMode::Unlocked {
-                        if let Some(handle) = mount.files.get(request.handle) {
-                            mount.locks.add_programs(request.owner, [request.program, handle.opener]);
+                        if let Some(handle) = locking.files.open.get(request.handle) {
+                            locking.locks.add_programs(request.owner, [request.program, handle.opener]);
                             *handle.locked_in.lock() = Some(*session);
                             handle.file.learn_since(attr, asked);
-                            mount.confirm_open(&handle);
+                            locking.cache.confirm_open(&handle);
                         }
                         let inode = request.owner.inode;
-                        if !mount.cache.get(inode, |it| it.attributes.are_of(attr.version)) {
-                            mount.await_short_reads(inode).await;
-                            mount.cache.tell(inode, Event::AttrOutdated(Some(attr.version)));
+                        if !locking.cache.get(inode, |it| it.attributes.are_of(attr.version)) {
+                            locking.pages.await_short_reads(inode).await;
+                            locking.cache.tell(inode, Event::AttrOutdated(Some(attr.version)));
                         }
-                        mount.refresh_changed_pages(inode).await;
-                        refreshed = mount.refresh_covered(request.owner).await;
+                        locking.pages.refresh_changed_pages(inode).await;
+                        refreshed = locking.refresh_covered(request.owner).await;
                     }
-                    if mount.cluster.session_id() != Some(*session) {
+                    if locking.cluster.session_id() != Some(*session) {
                         // The session expired after the reply, before the lock was recorded as held.
-                        for inode in mount.session_lost(*session) {
-                            mount.refresh_changed_pages(inode).await;
+                        for inode in locking.session_lost(*session) {
+                            locking.pages.refresh_changed_pages(inode).await;
                         }
                         return Err(lost());
                     }
                     // The request has waited through an outage in which the handle has lost another lock.
                     let has_lost_locks =
-                        mount.files.get(request.handle).is_some_and(|it| it.has_lost_locks());
+                        locking.files.open.get(request.handle).is_some_and(|it| it.has_lost_locks());
                     if has_lost_locks && request.range.mode() != LockMode::Unlocked {
                         refreshed = Err(lost());
                     }
                 }
-                Ok(Locked::Refused(_)) => mount.locks.rejected(request.owner, &request.range),
+                Ok(Locked::Refused(_)) => locking.locks.rejected(request.owner, &request.range),
                 // Programs do not repeat an unlock, and the session may outlast the outage.
                 Err(error) if request.range.mode() == LockMode::Unlocked && is_in_doubt(error) => {
-                    mount.locks.defer(request.owner, request.range);
+                    locking.locks.defer(request.owner, request.range);
                 }
                 Err(_) => {}
             }
-            mount.locks.record_request(request.owner, None);
+            locking.locks.record_request(request.owner, None);
             refreshed.and(answer)
         })
     }
@@ -398,8 +446,8 @@ impl MountState {
 
     /// Undoes a request whose result is unknown to the caller, which assumes that its previous
     /// locks are held.
-    fn undo(self: &Arc<MountState>, request: LockRequest, had_some: bool) {
-        let mount = self.clone();
+    fn undo(self: &Arc<Locking>, request: LockRequest, had_some: bool) {
+        let locking = self.clone();
         cairn_host::spawn(async move {
             if request.range.mode() == LockMode::Unlocked {
                 return;
@@ -413,12 +461,12 @@ impl MountState {
             }
             if had_some {
                 // An exclusive lock may be a shared one now, so the data it protected cannot be relied on.
-                mount.fail_handles(request.owner, "the reply to a lock request has no result");
+                locking.fail_handles(request.owner, "the reply to a lock request has no result");
                 return;
             }
             let unlock = request.with_mode(LockMode::Unlocked);
             // After the request itself, if that is still in flight, and until the result is certain.
-            while let Ok(Err(error)) = mount.spawn_request(unlock).await {
+            while let Ok(Err(error)) = locking.spawn_request(unlock).await {
                 if !is_in_doubt(&error) {
                     return;
                 }
@@ -428,12 +476,12 @@ impl MountState {
     }
 
     /// Releases all `fcntl` locks of a process on a file, after the process has closed a descriptor of it.
-    pub(crate) async fn unlock_process(self: &Arc<MountState>, inode: u64, owner: u64) {
+    pub(crate) async fn unlock_process(self: &Arc<Locking>, inode: u64, owner: u64) {
         self.unlock_all(LockOwner { inode, kind: LockKind::Fcntl, id: owner }).await;
     }
 
     /// Releases the locks that belong to a handle, because its last descriptor is closed.
-    pub(crate) async fn unlock_closed(self: &Arc<MountState>, handle: &FileHandle, number: u64) {
+    pub(crate) async fn unlock_closed(self: &Arc<Locking>, handle: &FileHandle, number: u64) {
         self.lower_fence(number).await;
         if handle.locked_in.lock().is_none() {
             return;
@@ -444,16 +492,17 @@ impl MountState {
     }
 
     /// Releases all locks of an owner, in the background if the cluster does not answer.
-    pub(crate) async fn unlock_all(self: &Arc<MountState>, owner: LockOwner) {
+    pub(crate) async fn unlock_all(self: &Arc<Locking>, owner: LockOwner) {
         if !self.locks.mark_for_release(owner) {
             return;
         }
-        let mount = self.clone();
+        let locking = self.clone();
         let released = cairn_host::spawn(async move {
             loop {
                 {
-                    let _guard = mount.locks.owner_mutex(owner).lock().await;
-                    if !mount.locks.is_marked_for_release(owner) || mount.release_all(owner).await.is_ok() {
+                    let _guard = locking.locks.owner_mutex(owner).lock().await;
+                    if !locking.locks.is_marked_for_release(owner) || locking.release_all(owner).await.is_ok()
+                    {
                         return;
                     }
                 }
@@ -464,7 +513,7 @@ impl MountState {
         let _ = timeout(INTERRUPT_TIMEOUT, released).await;
     }
 
-    async fn release_all(self: &Arc<MountState>, owner: LockOwner) -> Result<()> {
+    async fn release_all(self: &Arc<Locking>, owner: LockOwner) -> Result<()> {
         let Some(session) = self.locks.session_of(owner) else { return Ok(()) };
         self.flush_closed(owner).await.inspect_err(|_| self.locks.note_stalled(owner))?;
         let range = whole_file(LockMode::Unlocked);
@@ -531,7 +580,7 @@ impl MountState {
     }
 
     fn mark_lost(&self, handles: &[u64]) -> usize {
-        let open: Vec<_> = handles.iter().filter_map(|&number| self.files.get(number)).collect();
+        let open: Vec<_> = handles.iter().filter_map(|&number| self.files.open.get(number)).collect();
         for handle in &open {
             // In this order, so that a write in between discards itself.
             handle.entry.update(|entry| entry.has_lost_locks = true);

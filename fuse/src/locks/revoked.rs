@@ -6,12 +6,12 @@ use cairn_engine::Coverage;
 use cairn_proto::fs::{GetLock, LockMode, LockRange};
 
 use super::{lost, whole_file};
+use crate::locks::Locking;
 use crate::locks::table::LockOwner;
-use crate::mount::state::MountState;
 
-impl MountState {
+impl Locking {
     /// Handles the locked ranges that the leader has revoked. Does not wait.
-    pub(crate) fn locks_revoked(self: &Arc<MountState>, revoked: &[GetLock]) {
+    pub(crate) fn locks_revoked(self: &Arc<Locking>, revoked: &[GetLock]) {
         let mut revocations = self.locks.revocations.lock();
         *revocations += 1;
 
@@ -24,26 +24,27 @@ impl MountState {
         }
     }
 
-    fn lose_lock(self: &Arc<MountState>, owner: LockOwner, session: u64, range: LockRange) {
+    fn lose_lock(self: &Arc<Locking>, owner: LockOwner, session: u64, range: LockRange) {
         // In this order, so that a write in between discards itself.
         let is_exclusive = !self.locks.exclusive_within(owner, &whole_file(LockMode::Unlocked)).is_empty();
         if is_exclusive {
             self.fence_programs(self.locks.exclusive_of(owner));
         }
         let handles = self.locks.handles_of(owner);
-        for handle in handles.iter().filter_map(|&number| self.files.get(number)) {
+        for handle in handles.iter().filter_map(|&number| self.files.open.get(number)) {
             handle.entry.update(|entry| entry.has_lost_locks = true);
         }
 
         // The other files of a file server are those of all its clients.
-        let is_for_client = self.locks.programs_of(owner).into_iter().any(|it| self.is_file_server(it));
+        let is_for_client =
+            self.locks.programs_of(owner).into_iter().any(|it| it.is_file_server(&self.options));
         let covers_others = is_exclusive && !is_for_client;
 
         // Other files are written under an exclusive lock only. One that is closed may be anybody's.
         let covered = if covers_others { self.covered_files(owner) } else { [owner.inode].into() };
         let coverage = |inode| match covered.contains(&inode) {
             true => Coverage::Covered,
-            false if covers_others && !self.is_open(inode) => Coverage::Unknown,
+            false if covers_others && !self.files.is_open(inode) => Coverage::Unknown,
             false => Coverage::NotCovered,
         };
         self.cluster.revoke_writes(coverage, &lost());
@@ -58,11 +59,11 @@ impl MountState {
              until they are closed"
         );
 
-        let mount = Arc::clone(self);
+        let locking = Arc::clone(self);
         cairn_host::spawn(async move {
             // The program must not go on seeing stores that are never written back.
-            mount.drop_mapped_pages(covered).await;
-            mount.refresh_changed_pages(owner.inode).await;
+            locking.drop_mapped_pages(covered).await;
+            locking.pages.refresh_changed_pages(owner.inode).await;
         });
     }
 }

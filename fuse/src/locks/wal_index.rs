@@ -11,12 +11,12 @@ use cairn_proto::fs::{LockMode, LockRange};
 
 use super::LockRequest;
 use crate::callers::interrupts::Signal;
-use crate::mount::state::MountState;
+use crate::locks::Locking;
 
 /// The locked byte, which SQLite calls the "dead man switch".
 const IN_USE_BYTE: u64 = 128;
 
-impl MountState {
+impl Locking {
     /// Whether a request may add a user to a WAL index. The first user downgrades an exclusive lock, and so is alone.
     pub(super) fn joins_wal_index(&self, request: &LockRequest) -> bool {
         let LockRange { start, end, .. } = request.range;
@@ -26,9 +26,9 @@ impl MountState {
             && self.locks.exclusive_within(request.owner, &request.range).is_empty()
     }
 
-    /// As [`MountState::try_lock`], but a shared lock of another mount conflicts, too.
+    /// As [`Locking::try_lock`], but a shared lock of another mount conflicts, too.
     pub(super) async fn join_wal_index(
-        self: &Arc<MountState>,
+        self: &Arc<Locking>,
         request: LockRequest,
         signal: &Signal,
         in_doubt: &mut bool,

@@ -3,14 +3,14 @@
 
 use cairn_proto::{ErrorCode, Result};
 
-use crate::callers::credentials::Caller;
-use crate::mount::state::MountState;
+use crate::device::request::Caller;
+use crate::losses::Losses;
 
 /// What a blocked user is told.
 pub(crate) const REMEDY: &str = "stop the programs that made them, check their files, and run \
     `setfattr -n system.cairn.accept_loss` on the mount point";
 
-impl MountState {
+impl Losses {
     /// Fails if the caller has lost changes in an outage.
     pub(crate) fn check_unblocked(&self, caller: Caller) -> Result<()> {
         if self.blocked_users_like(caller).is_empty() {

@@ -1,29 +1,32 @@
-//! After a loss of acknowledged changes, programs get errors, and not the older bytes. The client keeps the losses, and its
-//! [`verdict`] decides; this module applies that to the kernel's requests, and keeps the losses in the ledger.
+//! After a loss of acknowledged changes, programs get errors, and not the older bytes.
+//!
+//! The client keeps the losses, and [`judge`] has its verdict on a call. [`Losses`] asks for each request that a loss may forbid,
+//! executes the syncs that report one, and ends those that are accepted. The ledger has a copy of them all.
 
 pub(crate) mod blocked_users;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_engine::Cluster;
-use cairn_engine::write_back::{Call, Cause, Loss, LossObserver, Scope, UNKNOWN_FILES, Verdict, verdict};
+use cairn_engine::write_back::{Call, Cause, Loss, LossObserver, Scope, UNKNOWN_FILES};
 use cairn_proto::fs::NodeRef;
 use cairn_proto::{Error, ErrorCode, Result};
 
-use crate::callers::credentials::{Caller, ROOT};
+use crate::callers::credentials::ROOT;
 use crate::callers::programs::Program;
-use crate::handles::{DirectoryHandle, FileHandle};
-use crate::kernel_cache::dentries::Name;
-use crate::kernel_cache::{Event, RootLock};
+use crate::device::Device;
+use crate::device::request::Caller;
+use crate::handles::FileHandle;
+use crate::handles::open_files::OpenFiles;
+use crate::handles::verdicts::{ACCEPT_LOSS, judge};
+use crate::kernel_cache::node_refs::node;
+use crate::kernel_cache::{Event, KernelCache, PageCache, RootLock};
 use crate::ledger::Ledger;
 use crate::ledger::entries::{BLOCKED_USER, LOSS, LossEntry};
 use crate::losses::blocked_users::REMEDY;
-use crate::mount::state::{MountState, child, node};
+use crate::options::MountOptions;
 
-/// The extended attribute that a user sets to accept the loss of a file, or, on the mount point, all losses.
-pub(crate) const ACCEPT_LOSS: &str = "user.cairn.accept_loss";
 /// The same, for users who may not write the mount point: the kernel lets only writers set an attribute in `user.`.
 pub(crate) const ACCEPT_LOSS_AS_ANYBODY: &str = "system.cairn.accept_loss";
 /// The extended attribute that is `1` while the mount has a loss, and otherwise `0`. It is not stored.
@@ -66,66 +69,17 @@ pub(crate) fn lost(what: &str) -> Error {
         .because(format!("{what} that were not synced may be lost with an earlier process of the mount"))
 }
 
-fn revoked() -> Error {
-    ErrorCode::Io.because(
-        "descriptor revoked: a crash of the mount's process may have lost changes; restart the program",
-    )
+/// Applies the losses of one mount to calls. The client keeps them, so this has no state of its own.
+pub(crate) struct Losses {
+    pub cluster: Cluster,
+    pub options: Arc<MountOptions>,
+    pub device: Arc<Device>,
+    pub files: Arc<OpenFiles>,
+    pub cache: Arc<KernelCache>,
+    pub pages: Arc<PageCache>,
 }
 
-/// Fails if a loss forbids the call. Returns the loss if the call ends it.
-fn judge(loss: Option<Loss>, call: Call, is_open: impl FnOnce() -> bool) -> Result<Option<Loss>> {
-    let Some(loss) = loss else { return Ok(None) };
-    match verdict(loss.cause, call, is_open()) {
-        Verdict::Works => Ok(None),
-        Verdict::Clears => Ok(Some(loss)),
-        Verdict::FailsWithCause => Err(loss.error),
-        Verdict::Fails => Err(ErrorCode::Io.because(format!(
-            "file refused: acknowledged changes are lost ({}); stop the programs that use it, then replace it, or run \
-             `setfattr -n {ACCEPT_LOSS}` on it or on the mount point",
-            loss.error
-        ))),
-    }
-}
-
-impl FileHandle {
-    /// Fails for good once the file has lost writes, or a crash has lost anything.
-    pub(crate) fn check_usable(&self) -> Result<()> {
-        self.check(Call::Use).map(drop)
-    }
-
-    /// Fails the `close` of a writer. The kernel reports refused pages to one `close` only, which may be that of a copy.
-    pub(crate) fn check_close(&self) -> Result<()> {
-        if self.writable { self.check(Call::Close).map(drop) } else { Ok(()) }
-    }
-
-    fn check(&self, call: Call) -> Result<Option<Loss>> {
-        if self.entry.get().is_revoked {
-            return Err(revoked());
-        }
-        judge(self.file.loss(), call, || true)
-    }
-
-    /// Returns the cause, if the file's descriptors fail.
-    pub(crate) fn lost_writes(&self) -> Option<Error> {
-        judge(self.file.loss(), Call::Use, || true).err()
-    }
-}
-
-impl DirectoryHandle {
-    /// Fails for good once a crash has lost anything.
-    pub(crate) fn check_usable(&self) -> Result<()> {
-        if self.entry.get().is_revoked { Err(revoked()) } else { Ok(()) }
-    }
-
-    /// Executes an `fsync`.
-    pub(crate) async fn sync(&self) -> Result<()> {
-        let synced = self.names.sync().await.and(self.check_usable());
-        self.entry.update(|entry| entry.has_lost_names = self.names.has_lost_changes());
-        synced
-    }
-}
-
-impl MountState {
+impl Losses {
     /// Executes an `fsync`.
     pub(crate) async fn sync(&self, handle: &FileHandle) -> Result<()> {
         let inode = handle.file.inode();
@@ -145,8 +99,8 @@ impl MountState {
     }
 
     /// Executes an `fsync` of the mount's root, which stands in for `syncfs`: few kernels forward that.
-    pub(crate) async fn sync_root(self: &Arc<MountState>) -> Result<()> {
-        let written = self.write_pages_back(self.cache.mappable(), RootLock::Held).await;
+    pub(crate) async fn sync_root(&self) -> Result<()> {
+        let written = self.pages.write_pages_back(self.cache.mappable(), RootLock::Held).await;
         self.cluster.write_back().await.and(written.map(drop))
     }
 
@@ -158,10 +112,6 @@ impl MountState {
         losses.find(|loss| loss.cause == Cause::Revocation).map_or(Ok(()), |loss| Err(loss.error))
     }
 
-    pub(crate) fn is_open(&self, inode: u64) -> bool {
-        self.programs.lock().handles_of(inode).next().is_some()
-    }
-
     /// As [`FileHandle::lost_writes`].
     pub(crate) fn lost_writes_of(&self, inode: u64) -> Option<Error> {
         judge(self.cluster.loss_of(inode), Call::Use, || true).err()
@@ -171,18 +121,13 @@ impl MountState {
     pub(crate) async fn check_stat(&self, caller: Caller, inode: u64) -> Result<()> {
         // A file server needs the attributes to list the directory, and to close or remove the file. Its client learns of the
         // loss from its next write, sync or close.
-        if !self.cluster.has_losses() || self.is_file_server(Program::of(caller)) {
+        if !self.cluster.has_losses() || Program::of(caller).is_file_server(&self.options) {
             return Ok(());
         }
 
         self.check_loss(inode, Call::Access).await?;
-        let has_revoked = || self.handles_of(inode).iter().any(|handle| handle.entry.get().is_revoked);
+        let has_revoked = || self.files.handles_of(inode).iter().any(|handle| handle.entry.get().is_revoked);
         judge(self.cluster.loss_of(UNKNOWN_FILES), Call::Access, has_revoked).map(drop)
-    }
-
-    /// Whether the file has descriptors that fail because of a loss.
-    pub(crate) fn is_open_with_loss(&self, inode: u64) -> bool {
-        judge(self.cluster.loss_of(inode), Call::Access, || self.is_open(inode)).is_err()
     }
 
     /// Fails if a loss forbids a call that names no handle. Returns the loss to end if the call succeeds.
@@ -194,12 +139,12 @@ impl MountState {
         let on_any_file = if call == Call::OpenToReset { Call::Open } else { call };
         judge(self.cluster.loss_of(UNKNOWN_FILES), on_any_file, || false)?;
         let check =
-            |is_open: bool| judge(self.cluster.loss_of(inode), call, || is_open && self.is_open(inode));
+            |is_open: bool| judge(self.cluster.loss_of(inode), call, || is_open && self.files.is_open(inode));
         if check(true).is_err() && check(false).is_ok() {
             tokio::time::sleep(RELEASE_WAIT).await;
         }
         if let Some(loss) =
-            self.cluster.loss_of(inode).filter(|_| call == Call::OpenToReset && !self.is_open(inode))
+            self.cluster.loss_of(inode).filter(|_| call == Call::OpenToReset && !self.files.is_open(inode))
         {
             // The kernel would not report refused pages to the new descriptor.
             self.cluster.add_loss(inode, loss.error.into());
@@ -207,13 +152,14 @@ impl MountState {
         check(true)
     }
 
-    /// As [`MountState::check_loss`], for a truncation to zero through a descriptor.
+    /// As [`Losses::check_loss`], for a truncation to zero through a descriptor.
     pub(crate) fn check_reset(&self, handle: &FileHandle) -> Result<Option<Loss>> {
         let Err(error) = handle.check_usable() else { return Ok(None) };
         let inode = handle.file.inode();
         let has_seen_content =
             handle.readable || handle.entry.get().is_revoked || handle.file.loss_since_open().is_some();
-        if has_seen_content || self.handles_of(inode).iter().any(|other| other.number != handle.number) {
+        if has_seen_content || self.files.handles_of(inode).iter().any(|other| other.number != handle.number)
+        {
             return Err(error);
         }
         judge(self.cluster.loss_of(inode), Call::Reset, || false)
@@ -243,7 +189,7 @@ impl MountState {
             Ok(attr) => attr.nlink == 0,
             Err(error) => error.code == ErrorCode::Stale,
         };
-        if is_removed && !self.is_open(inode) {
+        if is_removed && !self.files.is_open(inode) {
             self.end_loss(inode, Some(loss));
         }
     }
@@ -261,7 +207,7 @@ impl MountState {
         }
     }
 
-    /// Forgets a loss that [`MountState::check_loss`] has returned.
+    /// Forgets a loss that [`Losses::check_loss`] has returned.
     pub(crate) fn end_loss(&self, inode: u64, loss: Option<Loss>) {
         if let Some(loss) = loss {
             self.forget_lost_pages(inode);
@@ -273,26 +219,9 @@ impl MountState {
     pub(crate) fn forget_lost_pages(&self, inode: u64) {
         self.cache.tell(inode, Event::AttrOutdated(None));
         self.cache.tell(inode, Event::PagesInvalid);
-        for handle in self.handles_for_pages(inode) {
+        for handle in self.files.handles_for_pages(inode) {
             handle.entry.update(|entry| entry.pages = None);
         }
-    }
-
-    /// Returns the handles through which the file can be mapped for writing.
-    pub(crate) fn handles_for_pages(&self, inode: u64) -> Vec<Arc<FileHandle>> {
-        let mut all = self.handles_of(inode);
-        all.retain(|handle| handle.can_change_pages());
-        all
-    }
-
-    /// Accepts the loss of a name in a directory, for a caller who could replace it.
-    pub(crate) async fn accept_loss_at(&self, caller: Caller, name: Name<'_>) -> Result<()> {
-        if !cairn_proto::path::is_plain_name(name.1) {
-            return Err(ErrorCode::Invalid
-                .because(format!("the value of {ACCEPT_LOSS} is a name in the directory, or empty")));
-        }
-        let attr = self.cluster.stat(&self.cred(caller), child(name)?, false).await?;
-        self.accept_loss(caller, attr.inode).await
     }
 
     /// Executes the setting of [`ACCEPT_LOSS_AS_ANYBODY`], for which the kernel has checked no permission.
@@ -306,7 +235,7 @@ impl MountState {
     }
 
     /// Unblocks the caller. Root and the mount's owner also accept the losses of all files.
-    async fn accept_loss_at_root(&self, caller: Caller) -> Result<()> {
+    pub(crate) async fn accept_loss_at_root(&self, caller: Caller) -> Result<()> {
         let was_blocked = self.unblock(caller);
         if caller.uid == nix::unistd::geteuid().as_raw() || caller.is_root() {
             self.end_losses(caller, self.device.root()).await
@@ -317,16 +246,7 @@ impl MountState {
         }
     }
 
-    /// Lets programs use what is left of a file, or of all files if `inode` is the root. Fails if one is still open.
-    pub(crate) async fn accept_loss(&self, caller: Caller, inode: u64) -> Result<()> {
-        self.require(caller, inode, libc::W_OK).await?;
-        match inode == self.device.root() {
-            true => self.accept_loss_at_root(caller).await,
-            false => self.end_losses(caller, inode).await,
-        }
-    }
-
-    async fn end_losses(&self, caller: Caller, inode: u64) -> Result<()> {
+    pub(crate) async fn end_losses(&self, caller: Caller, inode: u64) -> Result<()> {
         let is_root = inode == self.device.root();
         let (mut ended, mut result) = (Vec::new(), Ok(()));
         for inode in if is_root { self.cluster.inodes_with_losses() } else { vec![inode] } {
@@ -334,7 +254,7 @@ impl MountState {
             let checked = if result.is_ok() {
                 self.check_loss(inode, Call::Reset).await
             } else {
-                judge(self.cluster.loss_of(inode), Call::Reset, || self.is_open(inode))
+                judge(self.cluster.loss_of(inode), Call::Reset, || self.files.is_open(inode))
             };
             match checked {
                 Ok(loss) => ended.push((inode, loss)),
@@ -363,31 +283,6 @@ impl MountState {
         result
     }
 
-    /// Records that changed pages of a mapping were refused: the kernel takes them to be written, and will drop them.
-    pub(crate) fn lose_pages(&self, handle: &FileHandle, error: &Error) {
-        let inode = handle.file.inode();
-        // The kernel writes back through any of them.
-        let handles = self.handles_for_pages(inode);
-        let users = self.programs.lock().users_of(inode);
-        self.locks.note_refusal(inode, &users);
-        if handle.file.loss().is_none() {
-            let path = self.last_paths.of(inode, &self.options.mount_point);
-            tracing::error!(inode, ?path, %error, "stores into a mapping are lost: its pages were refused; write the file again");
-        }
-        // Then no sync may follow, and the program may ignore the result of a `close`.
-        let may_be_only_mapped = handles.iter().any(|opened| opened.was_closed.load(Ordering::Acquire));
-        match Loss::from(error.clone()) {
-            _ if handle.lost_writes().is_some() => {}
-            Loss { cause: Cause::NoRoom, error, .. } => {
-                self.cluster.add_loss(inode, Loss::new(Cause::RefusedPages, error));
-                if may_be_only_mapped {
-                    self.lose_refused_pages(inode);
-                }
-            }
-            Loss { error, .. } => handle.file.record_loss(error),
-        }
-    }
-
     /// Makes refused pages a loss that no sync ends: their writer may make none, or the next holder of a lock builds on the older bytes.
     pub(crate) fn lose_refused_pages(&self, inode: u64) {
         if let Some(Loss { cause: Cause::RefusedPages, error, .. }) = self.cluster.loss_of(inode)
@@ -409,5 +304,13 @@ impl MountState {
             Some(Loss { cause: Cause::RefusedPages, .. }) | None => {}
             Some(_) => self.forget_lost_pages(handle.file.inode()),
         }
+    }
+
+    /// Commits written data when a descriptor is being closed, and returns a write-back error to `close`.
+    pub(crate) async fn flush(&self, handle: &FileHandle) -> Result<()> {
+        let file = &handle.file;
+        let flushed =
+            if handle.writable { file.close().await.and(handle.check_usable()) } else { file.leave().await };
+        flushed.map(drop).inspect_err(|_| self.cache.tell(file.inode(), Event::PagesInvalid))
     }
 }

@@ -41,14 +41,14 @@ pub(crate) async fn release_deferred_locks(mount: Weak<MountState>) {
     loop {
         next_tick(CHECK_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        mount.release_deferred().await;
+        mount.locking.release_deferred().await;
     }
 }
 
 /// Forgets the users of files that have ended, before other processes get their ids.
 pub(crate) async fn forget_ended_processes(mount: Weak<MountState>) {
     let has_ended = |process| !crate::callers::proc::has_thread(process, process);
-    while mount.upgrade().map(|mount| mount.programs.lock().forget_ended(has_ended)).is_some() {
+    while mount.upgrade().map(|mount| mount.files.programs.lock().forget_ended(has_ended)).is_some() {
         next_tick(CHECK_INTERVAL).await;
     }
 }
@@ -68,7 +68,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         next_tick(if has_leases { FOLLOW_INTERVAL.0 } else { FOLLOW_INTERVAL.1 }).await;
         let Some(mount) = mount.upgrade() else { return };
         refreshing.retain(|_, task| !task.is_finished());
-        let handles = mount.files.all().into_iter().filter(|handle| handle.readable);
+        let handles = mount.files.open.all().into_iter().filter(|handle| handle.readable);
         let mut inodes: Vec<u64> = handles.map(|handle| handle.file.inode()).collect();
         inodes.sort_unstable();
         inodes.dedup();
@@ -86,7 +86,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
             let refresh = async move {
                 match if let Some(outdated) = checked { outdated } else { check.await } {
                     Some(Outdated::Holes(range)) => drop_holes(&mount, inode, range).await,
-                    Some(Outdated::Pages) => mount.refresh_changed_pages(inode).await,
+                    Some(Outdated::Pages) => mount.pages.refresh_changed_pages(inode).await,
                     None => {}
                 }
             };
@@ -103,7 +103,7 @@ enum Outdated {
 
 /// Takes back the holes that the kernel got before the quota was overdrawn. Changed pages are stored.
 async fn drop_holes(mount: &MountState, inode: u64, range: Range<u64>) {
-    if let Err(error) = mount.invalidate_pages(inode, range).await {
+    if let Err(error) = mount.pages.invalidate_pages(inode, range).await {
         tracing::warn!(inode, %error, "cached holes not dropped; mappings can exceed the quota by their size");
     }
 }
@@ -122,7 +122,7 @@ async fn check_open_file(mount: Arc<MountState>, open: File) -> Option<Outdated>
             return Some(Outdated::Holes(range));
         }
     }
-    mount.has_changed_pages(inode).then_some(Outdated::Pages)
+    mount.pages.has_changed_pages(inode).then_some(Outdated::Pages)
 }
 
 /// Reports access times.
@@ -130,7 +130,7 @@ pub(crate) async fn report_atimes(mount: Weak<MountState>) {
     loop {
         tokio::time::sleep(ATIME_REPORT_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        mount.report_atimes().await;
+        mount.attrs.report_atimes().await;
     }
 }
 

@@ -1,4 +1,7 @@
 //! Mounting: the session with the kernel, and its end.
+//!
+//! This is the top layer, and the only one that sees a whole mount ([`state`]). [`requests`] passes each request to its operation,
+//! [`housekeeping`] has the tasks in the background, and with [`succession`] another process goes on.
 
 pub(crate) mod bind_mounts;
 pub(crate) mod housekeeping;
@@ -327,7 +330,7 @@ impl MountHandle {
     /// between two calls that return the same number.
     pub fn requests_if_closed(&self) -> Option<u64> {
         let mount = self.mount.upgrade()?;
-        (mount.files.all().is_empty() && mount.directories.open.all().is_empty())
+        (mount.files.open.all().is_empty() && mount.ops.directories.open.all().is_empty())
             .then(|| mount.requests.metrics.count())
     }
 

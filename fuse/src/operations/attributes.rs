@@ -3,23 +3,26 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_engine::File;
-use cairn_engine::write_back::Request;
-use cairn_host::clock::{Clock, RealClock};
-use cairn_proto::fs::{Attr, Cred, FileKind, SetAttr};
+use cairn_engine::Cluster;
+use cairn_proto::fs::{Attr, FileKind, SetAttr};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{ErrorCode, Result};
 
-use crate::callers::credentials::{Caller, ROOT};
+use crate::callers::credentials::ROOT;
 use crate::device::Node;
 use crate::device::attr::without_privileges;
 use crate::device::reply::Stat;
-use crate::device::request::{Change, Time};
+use crate::device::request::{Caller, Change, Time};
 use crate::handles::FileHandle;
-use crate::kernel_cache::dentries::Name;
-use crate::kernel_cache::{Event, RootLock};
-use crate::mount::state::{MountState, node};
+use crate::handles::open_files::OpenFiles;
+use crate::kernel_cache::node_refs::node;
+use crate::kernel_cache::{Event, KernelCache, KnownAttrs, PageCache, Replies, RootLock};
+use crate::locks::Locking;
+use crate::operations::Parts;
+use crate::operations::ganesha::GaneshaModes;
+use crate::operations::rights::Rights;
+use crate::options::MountOptions;
 
 /// Time after which the kernel has usually applied a reply.
 const APPLY_DELAY: Duration = Duration::from_millis(50);
@@ -52,10 +55,39 @@ impl Change {
     }
 }
 
-impl MountState {
+/// Executes `getattr` and `setattr`.
+pub(crate) struct Attributes {
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    files: Arc<OpenFiles>,
+    cache: Arc<KernelCache>,
+    attrs: Arc<KnownAttrs>,
+    pages: Arc<PageCache>,
+    replies: Arc<Replies>,
+    locking: Arc<Locking>,
+    rights: Arc<Rights>,
+    ganesha: Arc<GaneshaModes>,
+}
+
+impl Attributes {
+    pub(super) fn new(parts: &Parts, rights: &Arc<Rights>, ganesha: &Arc<GaneshaModes>) -> Attributes {
+        Attributes {
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            files: parts.files.clone(),
+            cache: parts.cache.clone(),
+            attrs: parts.attrs.clone(),
+            pages: parts.pages.clone(),
+            replies: parts.replies.clone(),
+            locking: parts.locking.clone(),
+            rights: rights.clone(),
+            ganesha: ganesha.clone(),
+        }
+    }
+
     /// Returns the attributes, and the time for which the kernel may cache them. A request `by_handle` precedes a read.
     pub(crate) async fn getattr(
-        self: &Arc<MountState>,
+        &self,
         caller: Caller,
         file_node: Node,
         by_handle: bool,
@@ -65,59 +97,54 @@ impl MountState {
         let (attr, ttl) = match self.known_attr(inode, by_handle) {
             Some(known) => known,
             None => {
-                let attr = self.current_attr(inode).await?;
-                (attr, self.attr_ttl(&attr))
+                let attr = self.attrs.current_attr(inode).await?;
+                (attr, self.replies.attr_ttl(&attr))
             }
         };
-        let shown = self.kernel_attr(&attr);
-        if !self.has_changed_pages(inode) {
-            return Ok(self.show_attr(inode, shown, ttl, by_handle));
+        let shown = self.attrs.kernel_attr(&attr);
+        if !self.pages.has_changed_pages(inode) {
+            return Ok(self.replies.show_attr(inode, shown, ttl, by_handle));
         }
-        if !self.must_drop_pages(inode).await {
-            return Ok(self.show_attr(inode, shown, Duration::ZERO, by_handle));
+        if !self.pages.must_drop_pages(inode).await {
+            return Ok(self.replies.show_attr(inode, shown, Duration::ZERO, by_handle));
         }
         drop(pending);
         if Box::pin(self.refresh_instead_of(file_node, caller.pid, &shown)).await? {
             return Ok((shown, Duration::ZERO));
         }
         self.cache.tell(inode, Event::AttrShown(&shown));
-        let mount = Arc::clone(self);
+        let pages = Arc::clone(&self.pages);
         cairn_host::spawn(async move {
             // The kernel would ignore the attributes that it was just sent.
             tokio::time::sleep(APPLY_DELAY).await;
-            mount.refresh_changed_pages(inode).await;
+            pages.refresh_changed_pages(inode).await;
         });
         Ok((shown, Duration::ZERO))
     }
 
     /// Brings a changed file up to date in the kernel, which then ignores the reply: a larger size alone would show the zeros
     /// in the old last page. False: the reply is needed.
-    async fn refresh_instead_of(
-        self: &Arc<MountState>,
-        file_node: Node,
-        thread: u32,
-        reply: &Stat,
-    ) -> Result<bool> {
+    async fn refresh_instead_of(&self, file_node: Node, thread: u32, reply: &Stat) -> Result<bool> {
         let inode = file_node.inode();
         if self.cluster.loss_of(inode).is_some() {
             return Ok(false);
         }
         let mut kernel = None;
         if self.cache.get(inode, |it| it.size.may_be_higher || !it.can_ignore(reply)) {
-            kernel = match self.kernel_inode(file_node, thread, RootLock::Free).await {
+            kernel = match self.pages.kernel_inode(file_node, thread, RootLock::Free).await {
                 Ok(Some(kernel)) => Some(kernel),
                 // The reply would show zeros, and after the refresh the kernel would ignore its rights. The next call works.
                 Err(error) if self.cache.get(inode, |it| it.size.is_padded_below(reply.size)) => {
-                    self.refresh_changed_pages(inode).await;
+                    self.pages.refresh_changed_pages(inode).await;
                     return Err(error);
                 }
                 _ => return Ok(false),
             };
         }
-        self.refresh_changed_pages(inode).await;
+        self.pages.refresh_changed_pages(inode).await;
         if let Some(kernel) = kernel {
             // If this fails, the kernel would have ignored the reply, too.
-            self.correct(inode, &kernel).await;
+            self.pages.correct(inode, &kernel).await;
         }
         self.cache.tell(inode, Event::AttrOutdated(None));
         Ok(true)
@@ -126,36 +153,15 @@ impl MountState {
     /// Returns the attributes of an open file and their time in the kernel's cache, if they are recent enough.
     fn known_attr(&self, inode: u64, by_handle: bool) -> Option<(Attr, Duration)> {
         let open = self.cluster.opened(inode).filter(|_| by_handle || !self.cache.attr_ttl.is_exact())?;
-        let age = self.age_if_fresh(&open)?;
+        let age = self.attrs.age_if_fresh(&open)?;
         let mut attr = open.attr();
-        let ttl = self.attr_ttl(&attr).min(self.options.attr_ttl - age);
+        let ttl = self.replies.attr_ttl(&attr).min(self.options.attr_ttl - age);
         if ttl.is_zero() && self.cache.attr_ttl.is_exact() && age >= READ_CHECK_INTERVAL {
             return None;
         }
-        self.atimes.apply(&mut attr);
+        self.attrs.atimes.apply(&mut attr);
         self.cache.tell(attr.inode, Event::AttrFetched(&attr));
         Some((attr, ttl))
-    }
-
-    pub(super) async fn current_attr(&self, inode: u64) -> Result<Attr> {
-        let asked = Instant::now();
-        Ok(self.merge_attrs(self.cluster.stat(&ROOT, node(inode), false).await?, asked))
-    }
-
-    /// Returns the time for which the kernel may cache the attributes in a reply that it applies in any case:
-    /// it may have been made to drop them meanwhile, because another client wrote.
-    pub(super) fn ttl_of_changed(&self, attr: &Attr) -> Duration {
-        let may_be_old = attr.kind() == FileKind::File && !self.cluster.is_own(attr.inode);
-        if may_be_old { Duration::ZERO } else { self.attr_ttl(attr) }
-    }
-
-    /// Updates the attributes of an open file. Unlike with `getattr`, the kernel does not get them, so the
-    /// record of what it has cached does not change.
-    pub(crate) async fn refresh(&self, open: &File) -> Result<()> {
-        let asked = Instant::now();
-        let attr = self.cluster.stat(&ROOT, node(open.inode()), false).await?;
-        open.learn_since(&attr, asked);
-        Ok(())
     }
 
     /// Changes attributes. Returns them all, and the time for which the kernel may cache them.
@@ -169,7 +175,7 @@ impl MountState {
         // Check the handle.
         let mut is_needed = !change.is_empty();
         if let Some(handle) = handle {
-            self.check_locks(handle).await?;
+            self.locking.check_locks(handle).await?;
             is_needed &= !self.undoes_failed_write(handle, change).await?;
             // truncate(1) opens with `O_NONBLOCK`. It writes nothing, and has to work on full disks.
             if is_needed && change.size == Some(0) && handle.entry.get().flags & libc::O_NONBLOCK == 0 {
@@ -181,35 +187,35 @@ impl MountState {
         let attr = match is_needed {
             true => self.change(caller, inode, change, handle.is_some_and(|handle| handle.writable)).await?,
             false if change.is_empty() => self.change_nothing(caller, inode).await?,
-            false => self.current_attr(inode).await?,
+            false => self.attrs.current_attr(inode).await?,
         };
 
         // The reply may raise the size. During a truncation, the kernel would not write changed pages back.
-        if change.size.is_none() && self.has_changed_pages(inode) {
+        if change.size.is_none() && self.pages.has_changed_pages(inode) {
             self.cache.tell(inode, Event::SizeMayBeHigher);
-            Box::pin(self.refresh_changed_pages(inode)).await;
+            Box::pin(self.pages.refresh_changed_pages(inode)).await;
         }
 
         // Tell the cache.
-        let shown = self.kernel_attr(&attr);
+        let shown = self.attrs.kernel_attr(&attr);
         self.cache.tell(inode, Event::AttrForced(&shown));
         if change.size.is_some() {
             self.cache.tell(inode, Event::ContentChanged);
         }
-        Ok((shown, self.ttl_of_changed(&attr)))
+        Ok((shown, self.replies.ttl_of_changed(&attr)))
     }
 
     /// An empty change stands for `chown(-1, -1)`, or precedes an unprivileged write; both clear the set-id bits. The kernel
     /// has not checked that the caller is the owner.
     async fn change_nothing(&self, caller: Caller, inode: u64) -> Result<Attr> {
-        let (asked, attr) = (Instant::now(), self.current_attr(inode).await?);
+        let (asked, attr) = (Instant::now(), self.attrs.current_attr(inode).await?);
         match without_privileges(attr.mode, || caller.is_root() || caller.is_member(attr.gid)) {
             _ if attr.kind() == FileKind::Directory => Ok(attr),
             Some(mode) if caller.uid == attr.uid || caller.is_root() => {
-                Ok(self.merge_attrs(self.set_mode(&ROOT, inode, mode).await?, asked))
+                Ok(self.attrs.merge_attrs(self.rights.set_mode(&ROOT, inode, mode).await?, asked))
             }
             // No write follows that would clear them.
-            Some(_) if !self.handles_of(inode).iter().any(|handle| handle.writable) => {
+            Some(_) if !self.files.handles_of(inode).iter().any(|handle| handle.writable) => {
                 Err(ErrorCode::NotPermitted
                     .because("set-id bits not cleared: the caller is not known to be the owner"))
             }
@@ -223,7 +229,7 @@ impl MountState {
     async fn undoes_failed_write(&self, handle: &FileHandle, change: Change) -> Result<bool> {
         let failed_end = handle.failed_end.lock().take();
         let Some(size) = change.size.filter(|size| Some(*size) < failed_end) else { return Ok(false) };
-        self.refresh(&handle.file).await?;
+        self.attrs.refresh(&handle.file).await?;
         // The least size counts the parts of the write that have succeeded, which the kernel does not.
         if size < self.cache.get(handle.file.inode(), |it| it.size.least)
             && !handle.file.has_foreign_change_since(handle.opened_at)
@@ -246,10 +252,10 @@ impl MountState {
             return Err(ErrorCode::FileTooBig.into());
         }
         if self.options.ganesha {
-            change.mode = Box::pin(self.mode_after(caller, inode, change)).await?;
+            change.mode = Box::pin(self.ganesha.mode_after(caller, inode, change)).await?;
         }
         let asked = Instant::now();
-        let cred = self.cred(caller);
+        let cred = caller.cred(&self.options);
         let resized = change.size.is_some();
         if resized && matches!(change.mtime, Some(Time::Now)) {
             // A change of size sets the mtime already.
@@ -258,7 +264,7 @@ impl MountState {
         let open = self.cluster.opened(inode);
         if resized && open.is_some() && !by_handle {
             // Below, the size is changed with the rights of the mount.
-            self.require(caller, inode, libc::W_OK).await?;
+            self.rights.require(caller, inode, libc::W_OK).await?;
         }
         // With other attributes, the size is set by the same mutation: a request has one result for a successor.
         if let Some(open) = &open
@@ -266,7 +272,7 @@ impl MountState {
             && let Some(size) = change.size.take()
         {
             // After earlier writes of this mount, which the namenode does not know yet.
-            self.before_truncation(open, size);
+            self.pages.before_truncation(open, size);
             open.truncate(size).await?;
             if !by_handle {
                 // No close follows that would give the truncation its place among the changes.
@@ -276,7 +282,7 @@ impl MountState {
         // From here to the end, no access times of earlier reads may be reported: they would
         // overwrite the new one.
         let _no_reports = match change.atime {
-            Some(_) => Some(self.atimes.discard(inode).await),
+            Some(_) => Some(self.attrs.atimes.discard(inode).await),
             None => None,
         };
         let mut reply = match change.is_empty() {
@@ -290,100 +296,12 @@ impl MountState {
             && let Some(now) = now
             && let Some(mode) = without_privileges(now.mode, || caller.is_member(now.gid))
         {
-            reply = Some(self.set_mode(&ROOT, inode, mode).await?);
+            reply = Some(self.rights.set_mode(&ROOT, inode, mode).await?);
         }
         // Without a reply, only the size has changed, and the open file knows what it is.
         let attr =
             reply.or(now).ok_or_else(|| ErrorCode::Malformed.because("a change without attributes"))?;
-        Ok(self.merge_attrs(attr, asked))
-    }
-
-    async fn set_mode(&self, cred: &Cred, inode: u64, mode: u32) -> Result<Attr> {
-        let request = SetAttr { at: Some(node(inode)), mode: Some(mode), ..SetAttr::default() };
-        // A side effect, which a successor must not take for the request's own change.
-        Request::scope(None, self.cluster.set_attr(cred, request)).await
-    }
-
-    /// Removes the set-id bits of a file whose content is being changed by a caller that may not keep them.
-    /// Otherwise the kernel would go on showing the bits, and applying them.
-    pub(crate) async fn strip_privileges(&self, caller: Caller, open: &File) -> Result<()> {
-        if open.confirmed().is_none_or(|asked| asked.elapsed() >= self.options.attr_ttl) {
-            // Another mount may have set the bits since the file was opened here.
-            self.refresh(open).await?;
-        }
-        let attr = open.attr();
-        let Some(mode) = without_privileges(attr.mode, || caller.is_member(attr.gid)) else { return Ok(()) };
-        let asked = Instant::now();
-        // Not with the caller's rights: a writer need not be the owner.
-        let attr = self.set_mode(&ROOT, open.inode(), mode).await?;
-        open.learn_since(&attr, asked);
-        self.cache.tell(attr.inode, Event::AttrOutdated(Some(attr.version)));
-        Ok(())
-    }
-
-    /// Checks the caller's permissions, unless the kernel does; only then does it send `access` requests. The
-    /// namenode evaluates the access control lists.
-    pub(crate) async fn require(&self, caller: Caller, inode: u64, mask: i32) -> Result<()> {
-        if mask & libc::W_OK != 0 && is_inside(inode) {
-            return Err(ErrorCode::ReadOnly.because("a snapshot"));
-        }
-        let wanted = (mask & 0o7) as u32;
-        if self.options.default_permissions && !self.may_lack(caller, inode, wanted) {
-            return Ok(());
-        }
-        self.cluster.access(&self.cred(caller), node(inode), false, wanted).await.map(drop)
-    }
-
-    /// Whether the kernel has checked another user than the certificate's, such as root, who may lack these permissions on an
-    /// open file.
-    fn may_lack(&self, caller: Caller, inode: u64, wanted: u32) -> bool {
-        let Some(uid) = self.cluster.sole_uid().filter(|uid| *uid != caller.uid) else { return false };
-        let is_public = |mode: u32| wanted == libc::R_OK as u32 && mode & 0o044 == 0o044;
-        let attr = self.cluster.opened(inode).map(|open| open.attr());
-        attr.is_some_and(|attr| attr.uid != uid && (attr.acl || !is_public(attr.mode)))
-    }
-
-    /// Has reads check the kernel's size if this truncation lowers it under a reader.
-    pub(super) fn before_truncation(&self, file: &File, size: u64) {
-        if self.handles_of(file.inode()).iter().any(|handle| handle.readable) {
-            self.cache.tell(file.inode(), Event::Truncating { size });
-        }
-    }
-
-    /// To be called before a name is removed or replaced.
-    pub(crate) fn keep_last_attr(&self, name: Name<'_>) {
-        if let Some(inode) = self.cache.dentries.inode_at(name) {
-            self.cache.tell(inode, Event::Unlinking);
-        }
-    }
-
-    /// Whether `error` says that a node is removed which a program still uses.
-    pub(crate) fn is_removed(&self, node: Node, error: &Error) -> bool {
-        error.code == ErrorCode::Stale && self.attr_of_removed(node, Change::default(), error.clone()).is_ok()
-    }
-
-    /// Returns the attributes of a node after `change`, if `error` says that it is removed; else the error.
-    pub(crate) fn attr_of_removed(&self, node: Node, change: Change, error: Error) -> Result<Stat> {
-        // If the caller may have come by a cached name, `ESTALE` makes the kernel look it up again.
-        let is_unnamed = error.code == ErrorCode::Stale
-            && node.0 != self.device.root()
-            && self.cache.entry_ttl.is_exact()
-            && self.cache.dentries.of(node, |_| true).is_empty();
-        let last = self.cache.get(node.inode(), |it| it.nodes.last_stat(node));
-        let last = last.filter(|_| is_unnamed && self.options.default_permissions).ok_or(error)?;
-        let time = |time| match time {
-            Time::Now => RealClock.now_ns(),
-            Time::At(time_ns) => time_ns,
-        };
-        Ok(Stat {
-            nlink: 0,
-            mode: change.mode.map_or(last.mode, |mode| last.mode & libc::S_IFMT | mode & 0o7777),
-            uid: change.uid.unwrap_or(last.uid),
-            gid: change.gid.unwrap_or(last.gid),
-            atime_ns: change.atime.map_or(last.atime_ns, time),
-            mtime_ns: change.mtime.map_or(last.mtime_ns, time),
-            ..last
-        })
+        Ok(self.attrs.merge_attrs(attr, asked))
     }
 }
 

@@ -1,9 +1,11 @@
 //! Reading directories.
 
-use std::sync::Once;
+use std::collections::HashMap;
+use std::sync::{Arc, Once};
 use std::time::Instant;
 
 use bytes::Bytes;
+use cairn_engine::Cluster;
 use cairn_engine::filesystem::drafts::{LIST_DRAFTS, is_draft};
 use cairn_engine::write_back::{Request, Scope};
 use cairn_proto::fs::{self, Attr, DirectoryEntry};
@@ -11,52 +13,71 @@ use cairn_proto::snapshot::{SNAPSHOT_DIR_NAME, is_inside, number};
 use cairn_proto::{ErrorCode, Result};
 use tokio::sync::Mutex;
 
-use crate::callers::credentials::{Caller, ROOT};
-use crate::device::Node;
+use crate::callers::credentials::ROOT;
 use crate::device::reply::Listing;
+use crate::device::request::Caller;
+use crate::device::{Device, Node};
 use crate::handles::directory::{DOTS, DirectoryStream, PageRequest};
 use crate::handles::directory_passes::{DirectoryPasses, continues, count_of, name_in, offset_after};
-use crate::handles::export_handles::Searches;
 use crate::handles::{DirectoryHandle, Handles};
-use crate::ledger::Recorded;
-use crate::ledger::entries;
-use crate::mount::state::{MountState, node};
-use crate::operations::xattrs::DirectoryAcls;
+use crate::kernel_cache::node_refs::node;
+use crate::kernel_cache::{KernelCache, KnownAttrs, Replies};
+use crate::ledger::{Ledger, Recorded, entries};
+use crate::losses::Losses;
+use crate::operations::Parts;
+use crate::operations::lookup::Lookups;
+use crate::operations::rights::Rights;
+use crate::options::MountOptions;
+use crate::quirks::samba::snapshot_times::{directory_with_times, with_time, without_time};
 
 /// Entries requested at a time: more than one reply holds, and little memory for a thousand open directories.
 const PAGE_ENTRIES: u32 = 512;
 
-/// What a mount keeps of the directories that programs read and pass through.
+/// Opens and lists directories.
 pub(crate) struct Directories {
     pub open: Handles<DirectoryHandle>,
     passes: DirectoryPasses,
-    pub(super) searches: Searches,
-    pub(super) acls: DirectoryAcls,
+
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    device: Arc<Device>,
+    ledger: Arc<Ledger>,
+    cache: Arc<KernelCache>,
+    attrs: Arc<KnownAttrs>,
+    replies: Arc<Replies>,
+    losses: Arc<Losses>,
+    rights: Arc<Rights>,
+    lookups: Arc<Lookups>,
 }
 
 impl Directories {
-    /// As [`Handles::after`].
-    pub(crate) fn after(predecessors: u64) -> Directories {
+    pub(super) fn new(parts: &Parts, rights: &Arc<Rights>, lookups: &Arc<Lookups>) -> Directories {
         Directories {
-            open: Handles::after(predecessors),
+            open: Handles::after(parts.predecessors),
             passes: DirectoryPasses::default(),
-            searches: Searches::default(),
-            acls: DirectoryAcls::default(),
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            device: parts.device.clone(),
+            ledger: parts.ledger.clone(),
+            cache: parts.cache.clone(),
+            attrs: parts.attrs.clone(),
+            replies: parts.replies.clone(),
+            losses: parts.losses.clone(),
+            rights: rights.clone(),
+            lookups: lookups.clone(),
         }
     }
-}
 
-impl MountState {
     /// Opens a directory.
     pub(crate) async fn opendir(&self, caller: Caller, directory: Node, flags: u32) -> Result<u64> {
         let inode = directory.inode();
         // The kernel retries an open of a directory that is gone, but no `readdir`.
         match self.cluster.stat(&ROOT, node(inode), false).await {
-            Err(error) if self.is_removed(directory, &error) => {}
-            attr => self.check_path(caller, directory, Some(&attr?)).await?,
+            Err(error) if self.replies.is_removed(directory, &error) => {}
+            attr => self.lookups.check_path(caller, directory, Some(&attr?)).await?,
         }
-        self.require(caller, inode, libc::R_OK).await?;
-        let for_snapshots = self.directories.searches.end(caller.pid, inode);
+        self.rights.require(caller, inode, libc::R_OK).await?;
+        let for_snapshots = self.lookups.searches.end(caller.pid, inode);
         let with_drafts = flags & LIST_DRAFTS.bits() != 0;
         let entry = entries::DirectoryEntry {
             for_snapshots,
@@ -66,7 +87,7 @@ impl MountState {
         };
         let opened = Some((caller.pid, inode));
         let handle = |number| DirectoryHandle { opened, ..self.directory_handle(number, entry) };
-        Ok(self.directories.open.insert(handle))
+        Ok(self.open.insert(handle))
     }
 
     /// Returns the handle with this number of a directory that has been read as far as `entry` says.
@@ -98,7 +119,7 @@ impl MountState {
         let inode = directory.inode();
         let offset = count_of(kernel_offset);
         let is_own = continues(&*shared.lock().await, kernel_offset);
-        let resumed = if is_own { None } else { self.directories.passes.resume(inode, kernel_offset).await };
+        let resumed = if is_own { None } else { self.passes.resume(inode, kernel_offset).await };
         let mut stream = shared.lock().await;
         match name_in(&stream, kernel_offset).filter(|_| !is_own).or(resumed) {
             Some(name) => stream.seek(offset - DOTS, &[name]),
@@ -106,7 +127,7 @@ impl MountState {
             None => {}
         }
         if offset <= DOTS || !is_own {
-            self.directories.passes.begin(inode, shared, !is_own);
+            self.passes.begin(inode, shared, !is_own);
         }
         // A page serves several replies, but its attributes are new only for the first one.
         let mut fetched = None;
@@ -118,12 +139,12 @@ impl MountState {
                 Err(error)
                     if error.code == ErrorCode::Stale && inode != self.device.root() && !is_inside(inode) =>
                 {
-                    return self.check_scope(inode, Scope::bars_listing);
+                    return self.losses.check_scope(inode, Scope::bars_listing);
                 }
                 listing => stream.store_page(&fetch, listing?),
             }
         }
-        self.check_scope(inode, Scope::bars_listing)?;
+        self.losses.check_scope(inode, Scope::bars_listing)?;
         if !is_own && !continues(&stream, kernel_offset) {
             return Err(
                 ErrorCode::Stale.because("the directory has changed since this offset; list it again")
@@ -131,7 +152,7 @@ impl MountState {
         }
         let own = stream.attr().cloned().unwrap_or(Attr { inode, ..Attr::default() });
         if offset == 0 && stream.attr().is_some() {
-            self.record_read(&own);
+            self.attrs.record_read(&own);
         }
         if offset < DOTS {
             let second = match for_snapshots {
@@ -139,7 +160,7 @@ impl MountState {
                 false => (b"..".as_slice(), self.parent_in_listing(directory, own).await),
             };
             for (next, (name, attr)) in (1..).zip([(b".".as_slice(), own), second]).skip(offset as usize) {
-                if !reply.add(name, &self.kernel_attr(&attr), next, || None) {
+                if !reply.add(name, &self.attrs.kernel_attr(&attr), next, || None) {
                     return Ok(());
                 }
             }
@@ -156,15 +177,15 @@ impl MountState {
                 }
                 open.attr()
             });
-            self.atimes.apply(&mut shown);
-            let entry = || self.listed_entry((directory, name), &shown, request?.at.elapsed());
-            if !reply.add(name, &self.kernel_attr(&shown), offset_after(name, next), entry) {
+            self.attrs.atimes.apply(&mut shown);
+            let entry = || self.replies.listed_entry((directory, name), &shown, request?.at.elapsed());
+            if !reply.add(name, &self.attrs.kernel_attr(&shown), offset_after(name, next), entry) {
                 break;
             }
             end = next;
         }
         if end == offset && offset >= DOTS {
-            self.directories.passes.finish(shared);
+            self.passes.finish(shared);
         }
         recorded.update(|entry| (entry.end, entry.names) = stream.position(offset, end));
         Ok(())
@@ -214,12 +235,45 @@ impl MountState {
         match names.first() {
             _ if own.inode == self.device.root() => own,
             Some(dentry) => Attr { inode: dentry.parent.inode(), ..own },
-            None => self.parent_of(own.inode).await.unwrap_or(own),
+            None => self.lookups.parent_of(own.inode).await.unwrap_or(own),
         }
     }
 
     /// Closes a directory.
     pub(crate) fn releasedir(&self, handle: u64) {
-        self.directories.open.remove(handle);
+        self.open.remove(handle);
+    }
+
+    /// Lists the entries after a name. That name and the listed ones are as the kernel sees them.
+    async fn list_shown(&self, inode: u64, mut after: Bytes, limit: u32) -> Result<fs::Listing> {
+        let Some(directory) = directory_with_times(&self.options, inode) else {
+            return self.cluster.list_ahead(inode, after, limit).await;
+        };
+        let stored_length = without_time(&after).len();
+        after.truncate(stored_length);
+        let mut page = self.cluster.list_ahead(inode, after, limit).await?;
+
+        // A snapshot that was removed or renamed between the two queries gets no time, so Samba skips it.
+        let snapshots = Box::pin(self.cluster.snapshots(&ROOT, Some(node(directory)))).await?;
+        let times: HashMap<&[u8], i64> = snapshots.iter().map(|it| (&it.name[..], it.time_ns)).collect();
+        for entry in &mut page.entries {
+            if let Some(&time_ns) = times.get(&entry.name[..]) {
+                entry.name = with_time(&entry.name, time_ns);
+            }
+        }
+        Ok(page)
+    }
+
+    /// Whether the calling thread has the directory open, with this name on the current page.
+    pub(crate) async fn is_listing(&self, caller: Caller, directory: u64, name: &[u8]) -> bool {
+        for handle in self.open.all() {
+            if handle.opened == Some((caller.pid, directory)) {
+                let stream = handle.stream.lock().await;
+                if stream.entries(0).any(|(_, entry)| entry.name == name) {
+                    return true;
+                }
+            }
+        }
+        false
     }
 }

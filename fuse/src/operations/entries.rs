@@ -1,33 +1,71 @@
 //! Names: creating, moving and removing them.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use cairn_engine::Cluster;
 use cairn_engine::write_back::Call;
-use cairn_proto::fs::{Attr, Link, Mkdir, Mknod, Rename, RenameMode, Symlink};
+use cairn_proto::fs::{Link, Mkdir, Mknod, Rename, RenameMode, Symlink};
 use cairn_proto::{ErrorCode, Result};
 
-use crate::callers::credentials::{Caller, ROOT};
+use crate::callers::credentials::ROOT;
 use crate::device::Node;
 use crate::device::attr::kind_of_mode;
 use crate::device::reply::Entry;
-use crate::device::request::NewMode;
+use crate::device::request::{Caller, NewMode};
 use crate::kernel_cache::dentries::Name;
-use crate::kernel_cache::{Event, Inode};
-use crate::mount::state::{MountState, child, node};
-use crate::operations::remover;
+use crate::kernel_cache::last_paths::LastPaths;
+use crate::kernel_cache::node_refs::{child, node};
+use crate::kernel_cache::{Event, KernelCache, KnownAttrs, Replies};
+use crate::locks::table::Locks;
+use crate::losses::Losses;
+use crate::operations::ganesha::GaneshaModes;
+use crate::operations::space::free_space;
+use crate::operations::xattrs::Xattrs;
+use crate::operations::{Parts, remover};
+use crate::options::MountOptions;
 
-impl MountState {
+/// Creates, moves and removes names.
+pub(crate) struct Names {
+    pub(super) cluster: Cluster,
+    options: Arc<MountOptions>,
+    pub(super) cache: Arc<KernelCache>,
+    last_paths: Arc<LastPaths>,
+    attrs: Arc<KnownAttrs>,
+    replies: Arc<Replies>,
+    losses: Arc<Losses>,
+    pub(super) locks: Arc<Locks>,
+    xattrs: Arc<Xattrs>,
+    ganesha: Arc<GaneshaModes>,
+}
+
+impl Names {
+    pub(super) fn new(parts: &Parts, xattrs: &Arc<Xattrs>, ganesha: &Arc<GaneshaModes>) -> Names {
+        Names {
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            cache: parts.cache.clone(),
+            last_paths: parts.last_paths.clone(),
+            attrs: parts.attrs.clone(),
+            replies: parts.replies.clone(),
+            losses: parts.losses.clone(),
+            locks: parts.locks.clone(),
+            xattrs: xattrs.clone(),
+            ganesha: ganesha.clone(),
+        }
+    }
+
     /// Returns the target of a symbolic link.
     pub(crate) async fn readlink(&self, inode: u64) -> Result<Bytes> {
         let target = self.cluster.read_link(&ROOT, node(inode)).await;
         // A rename that had replaced the link may be lost.
-        self.check_scope(inode, |_| true).and(target)
+        self.losses.check_scope(inode, |_| true).and(target)
     }
 
     /// Makes a directory.
     pub(crate) async fn mkdir(&self, caller: Caller, name: Name<'_>, mode: NewMode) -> Result<Entry> {
-        let mode = self.mode_of_new(caller, name.0.inode(), mode).await?;
+        let mode = self.ganesha.mode_of_new(caller, name.0.inode(), mode).await?;
         let request = Mkdir {
             at: Some(child(name)?),
             mode: mode.bits & 0o7777,
@@ -36,8 +74,8 @@ impl MountState {
             umask: mode.umask,
             ..Mkdir::default()
         };
-        let attr = self.cluster.mkdir(&self.cred(caller), request).await?;
-        Ok(self.created_entry(caller, name, &attr))
+        let attr = self.cluster.mkdir(&caller.cred(&self.options), request).await?;
+        Ok(self.replies.created_entry(caller, name, &attr))
     }
 
     /// Makes a regular file without opening it, a pipe, a socket or a device.
@@ -50,7 +88,7 @@ impl MountState {
     ) -> Result<Entry> {
         let kind = kind_of_mode(mode.bits)
             .ok_or_else(|| ErrorCode::Invalid.because(format!("mode {:o}", mode.bits)))?;
-        let mode = self.mode_of_new(caller, name.0.inode(), mode).await?;
+        let mode = self.ganesha.mode_of_new(caller, name.0.inode(), mode).await?;
         let request = Mknod {
             at: Some(child(name)?),
             kind: kind.into(),
@@ -60,25 +98,28 @@ impl MountState {
             rdev,
             umask: mode.umask,
         };
-        let attr = self.cluster.mknod(&self.cred(caller), request).await?;
-        Ok(self.created_entry(caller, name, &attr))
+        let attr = self.cluster.mknod(&caller.cred(&self.options), request).await?;
+        Ok(self.replies.created_entry(caller, name, &attr))
     }
 
     /// Makes a symbolic link.
     pub(crate) async fn symlink(&self, caller: Caller, name: Name<'_>, target: Bytes) -> Result<Entry> {
         let request = Symlink { at: Some(child(name)?), target, uid: caller.uid, gid: caller.gid };
-        let attr = self.cluster.symlink(&self.cred(caller), request).await?;
-        Ok(self.created_entry(caller, name, &attr))
+        let attr = self.cluster.symlink(&caller.cred(&self.options), request).await?;
+        Ok(self.replies.created_entry(caller, name, &attr))
     }
 
     /// Gives an inode another name.
     pub(crate) async fn link(&self, caller: Caller, file: Node, name: Name<'_>) -> Result<Entry> {
-        self.check_loss(file.inode(), Call::Publish).await?;
+        self.losses.check_loss(file.inode(), Call::Publish).await?;
         let request = Link { from: Some(node(file.inode())), at: Some(child(name)?) };
-        let attr = self.cluster.link(&self.cred(caller), request).await?;
-        self.note_indirect_change();
-        let attr = self.merge_attrs(attr, Instant::now());
-        Ok(Entry { attr_ttl: self.ttl_of_changed(&attr), ..self.entry(name, file, &attr, caller.pid) })
+        let attr = self.cluster.link(&caller.cred(&self.options), request).await?;
+        self.attrs.note_indirect_change();
+        let attr = self.attrs.merge_attrs(attr, Instant::now());
+        Ok(Entry {
+            attr_ttl: self.replies.ttl_of_changed(&attr),
+            ..self.replies.entry(name, file, &attr, caller.pid)
+        })
     }
 
     /// Moves a name: over another one, only to a free one, or in exchange.
@@ -95,16 +136,16 @@ impl MountState {
         }
 
         let mode = rename_mode(flags)?;
-        self.check_publishable(child(from)?).await?;
+        self.losses.check_publishable(child(from)?).await?;
         if mode == RenameMode::Exchange {
-            self.check_publishable(child(to)?).await?;
+            self.losses.check_publishable(child(to)?).await?;
         }
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
-        let lost = self.lost_inode_at(child(to)?).await;
-        let (cred, at) = (self.cred(caller), child(to)?);
+        let lost = self.losses.lost_inode_at(child(to)?).await;
+        let (cred, at) = (caller.cred(&self.options), child(to)?);
         let renamed =
             self.cluster.despite_drafts(&cred, &at, || self.cluster.rename(&cred, request.clone())).await;
-        self.note_indirect_change();
+        self.attrs.note_indirect_change();
         match mode {
             _ if renamed.is_err() => {}
             RenameMode::Exchange => {
@@ -117,8 +158,8 @@ impl MountState {
                 }
                 self.cache.dentries.moved(from, Some(to));
                 self.cache.directories.moved(from, to);
-                self.end_loss_if_removed(lost).await;
-                self.free_space().await;
+                self.losses.end_loss_if_removed(lost).await;
+                free_space(&self.cluster).await;
             }
         }
         renamed
@@ -126,53 +167,38 @@ impl MountState {
 
     /// Removes a name of anything but a directory.
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
-        self.restore_streams(caller, name).await?;
-        let lost = self.lost_inode_at(child(name)?).await;
-        let (cred, at) = (self.cred(caller), child(name)?);
-        let remover = remover::of(caller, self);
-        let removed = match remover::ends_transaction(caller, name, self).await {
+        self.xattrs.restore_streams(caller, name).await?;
+        let lost = self.losses.lost_inode_at(child(name)?).await;
+        let (cred, at) = (caller.cred(&self.options), child(name)?);
+        let remover = remover::of(caller, &self.options);
+        let removed = match self.ends_transaction(caller, name).await {
             true => self.cluster.unlink_journal(&cred, at, remover).await,
             false => self.cluster.unlink_for(&cred, at, remover).await,
         };
-        self.note_indirect_change();
+        self.attrs.note_indirect_change();
         if removed.is_ok() {
             self.cache.dentries.moved(name, None);
-            self.end_loss_if_removed(lost).await;
-            self.free_space().await;
+            self.losses.end_loss_if_removed(lost).await;
+            free_space(&self.cluster).await;
         }
         removed
     }
 
     /// Removes an empty directory.
     pub(crate) async fn rmdir(&self, caller: Caller, name: Name<'_>) -> Result<()> {
-        self.restore_streams(caller, name).await?;
-        let lost = self.lost_inode_at(child(name)?).await;
-        let (cred, at) = (self.cred(caller), child(name)?);
-        let remover = remover::of(caller, self);
+        self.xattrs.restore_streams(caller, name).await?;
+        let lost = self.losses.lost_inode_at(child(name)?).await;
+        let (cred, at) = (caller.cred(&self.options), child(name)?);
+        let remover = remover::of(caller, &self.options);
         let rmdir = || self.cluster.rmdir_for(&cred, at.clone(), remover);
         let removed = self.cluster.despite_drafts(&cred, &at, rmdir).await;
-        self.note_indirect_change();
-        self.end_loss_if_removed(lost).await;
+        self.attrs.note_indirect_change();
+        self.losses.end_loss_if_removed(lost).await;
         if removed.is_ok() {
             self.cache.dentries.moved(name, None);
             self.cache.directories.displace(name, None);
         }
         removed
-    }
-
-    /// Frees space if the cluster is full: a removed file keeps its space while it is registered as open,
-    /// which it is for a moment after its last close.
-    pub(super) async fn free_space(&self) {
-        if self.cluster.is_full() {
-            self.cluster.release_files().await;
-            self.cluster.may_have_room();
-        }
-    }
-
-    /// Returns the reply to a request that has created an inode.
-    pub(super) fn created_entry(&self, caller: Caller, name: Name<'_>, attr: &Attr) -> Entry {
-        self.cache.tell(attr.inode, Event::AttrFetched(attr));
-        self.entry(name, self.cache.get(attr.inode, Inode::current_node), attr, caller.pid)
     }
 }
 

@@ -5,17 +5,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cairn_engine::Recovery;
-use cairn_engine::{Author, File};
-use cairn_proto::{ErrorCode, Result};
+use cairn_engine::write_back::{Cause, Loss};
+use cairn_engine::{Author, Cluster, File, Recovery};
+use cairn_proto::{Error, ErrorCode, Result};
 
-use crate::callers::credentials::Caller;
+use crate::callers::Requests;
+use crate::callers::activity::Activity;
 use crate::callers::programs::Program;
-use crate::device::request::Write;
+use crate::device::request::{Caller, Write};
 use crate::handles::FileHandle;
-use crate::kernel_cache::{ALL, Decision, Event, Inode, Pending};
+use crate::handles::open_files::OpenFiles;
+use crate::kernel_cache::last_paths::LastPaths;
+use crate::kernel_cache::{ALL, Decision, Event, Inode, KernelCache, KnownAttrs, PageCache, Pending};
+use crate::locks::Locking;
 use crate::locks::fence::Origin;
-use crate::mount::state::MountState;
+use crate::locks::table::Locks;
+use crate::losses::Losses;
+use crate::operations::Parts;
+use crate::operations::append_order::AppendOrder;
+use crate::operations::rights::Rights;
+use crate::operations::root_path::RootPath;
+use crate::operations::space::free_space;
+use crate::options::MountOptions;
 
 impl Write {
     /// Whether the data goes to the end of the file, wherever that is.
@@ -34,10 +45,50 @@ impl Write {
     }
 }
 
-impl MountState {
+/// Executes writes, and the closes that commit them.
+pub(crate) struct Writes {
+    append_order: AppendOrder,
+
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    requests: Arc<Requests>,
+    activity: Arc<Activity>,
+    files: Arc<OpenFiles>,
+    cache: Arc<KernelCache>,
+    last_paths: Arc<LastPaths>,
+    attrs: Arc<KnownAttrs>,
+    pages: Arc<PageCache>,
+    losses: Arc<Losses>,
+    locks: Arc<Locks>,
+    locking: Arc<Locking>,
+    rights: Arc<Rights>,
+    root_path: Arc<RootPath>,
+}
+
+impl Writes {
+    pub(super) fn new(parts: &Parts, rights: &Arc<Rights>, root_path: &Arc<RootPath>) -> Writes {
+        Writes {
+            append_order: AppendOrder::new(parts),
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            requests: parts.requests.clone(),
+            activity: parts.activity.clone(),
+            files: parts.files.clone(),
+            cache: parts.cache.clone(),
+            last_paths: parts.last_paths.clone(),
+            attrs: parts.attrs.clone(),
+            pages: parts.pages.clone(),
+            losses: parts.losses.clone(),
+            locks: parts.locks.clone(),
+            locking: parts.locking.clone(),
+            rights: rights.clone(),
+            root_path: root_path.clone(),
+        }
+    }
+
     /// Writes `data`, and returns its length.
     pub(crate) async fn write(
-        self: &Arc<MountState>,
+        &self,
         caller: Caller,
         handle: &FileHandle,
         write: Write,
@@ -54,7 +105,7 @@ impl MountState {
 
     /// Writes pages back that were changed through a mapping. The program has stored them already, and sees no error.
     async fn write_pages(
-        self: &Arc<MountState>,
+        &self,
         caller: Caller,
         handle: &FileHandle,
         write: Write,
@@ -90,7 +141,7 @@ impl MountState {
 
     /// Hands pages to the engine, unless the right to write them is lost.
     async fn store_pages(
-        self: &Arc<MountState>,
+        &self,
         caller: Caller,
         handle: &FileHandle,
         write: Write,
@@ -101,56 +152,51 @@ impl MountState {
 
         // Before any wait, during which the pages may pass to the next session.
         let file = self.file_for_pages(handle).await?;
-        self.check_root_for(write).await?;
+        self.root_path.check_root_for(write).await?;
 
         // Pages of an expired session are refused below, with that as the cause.
-        let fenced = self.check_fence(origin).await;
+        let fenced = self.locking.check_fence(origin).await;
         if self.cache.get(inode, Inode::session) == Some(self.cluster.sessions_lost()) {
             fenced?;
         }
 
         // As for the fence, pages wait for no confirmation.
         if handle.has_lost_locks() {
-            self.check_locks(handle).await?;
+            self.locking.check_locks(handle).await?;
         }
         handle.check_usable()?;
         if write.unprivileged {
-            self.strip_privileges(caller, &handle.file).await?;
+            self.rights.strip_privileges(caller, &handle.file).await?;
         }
 
         // Pages were acknowledged when the program stored them, so nothing aborts this.
         file.written_by(Author::Mapping).write_at(write.offset, data).await?;
 
         // A lock or earlier writes may have been lost meanwhile.
-        self.check_locks_after_write(handle, origin)?;
+        self.locking.check_locks_after_write(handle, origin)?;
         handle.check_usable()
     }
 
     /// Writes the bytes of a system call, whose program waits for the result.
-    async fn write_call(
-        self: &Arc<MountState>,
-        caller: Caller,
-        handle: &FileHandle,
-        write: Write,
-        data: Bytes,
-    ) -> Result<()> {
+    async fn write_call(&self, caller: Caller, handle: &FileHandle, write: Write, data: Bytes) -> Result<()> {
         let inode = handle.file.inode();
         let end = write.offset.saturating_add(data.len() as u64);
-        let _turn = if write.is_append() { Some(self.turn_to_append(inode, write).await) } else { None };
+        let _turn =
+            if write.is_append() { Some(self.append_order.turn_to_append(inode, write).await) } else { None };
 
         self.note_writer(caller, handle);
         let growth = self.prepare_cache(handle, write, end).await;
         let written = self.store_call(caller, handle, write, data).await;
 
         // Also after a failure, which may have written a part.
-        self.await_short_reads(inode).await;
+        self.pages.await_short_reads(inode).await;
         if handle.uncached {
-            self.bypass_pages(inode, write.offset..end).await;
+            self.pages.bypass_pages(inode, write.offset..end).await;
         }
 
         // The kernel takes the new size from the reply, so the cache has to know first.
         match &written {
-            Ok(()) if growth.is_some() => self.before_growth(inode, end).await,
+            Ok(()) if growth.is_some() => self.pages.before_growth(inode, end).await,
             Ok(()) => self.cache.tell(inode, Event::Extended { end }),
             Err(_) if write.is_direct() => handle.note_failed_write(end),
             Err(_) => {}
@@ -168,7 +214,7 @@ impl MountState {
         let previous = handle.last_writer.lock().replace(writer);
         if previous != Some(writer) {
             let program = Program::of(caller);
-            self.programs.lock().add_user(handle.file.inode(), handle.number, program);
+            self.files.programs.lock().add_user(handle.file.inode(), handle.number, program);
         }
     }
 
@@ -177,7 +223,7 @@ impl MountState {
         let inode = handle.file.inode();
         if handle.uncached {
             if self.cache.get(inode, Inode::is_mappable) {
-                self.bypass_pages(inode, write.offset..end).await;
+                self.pages.bypass_pages(inode, write.offset..end).await;
             }
             let grows = write.is_append() || end > handle.file.attr().size;
             return grows.then(|| self.cache.begin_growth(inode));
@@ -189,28 +235,22 @@ impl MountState {
             && !self.cluster.is_own(inode)
             && (handle.readable || self.cache.get(inode, |it| it.size.padded_from.is_some()))
         {
-            let _ = Box::pin(self.refresh(&handle.file)).await;
+            let _ = Box::pin(self.attrs.refresh(&handle.file)).await;
         }
         None
     }
 
     /// Hands the bytes of a call to the engine, and waits for as much as its flags promise.
-    async fn store_call(
-        self: &Arc<MountState>,
-        caller: Caller,
-        handle: &FileHandle,
-        write: Write,
-        data: Bytes,
-    ) -> Result<()> {
+    async fn store_call(&self, caller: Caller, handle: &FileHandle, write: Write, data: Bytes) -> Result<()> {
         let origin = Origin::Call(caller);
 
         // The program can still be told, so nothing is accepted in doubt.
-        self.check_root_for(write).await?;
-        self.check_fence(origin).await?;
-        self.check_locks(handle).await?;
+        self.root_path.check_root_for(write).await?;
+        self.locking.check_fence(origin).await?;
+        self.locking.check_locks(handle).await?;
         handle.check_usable()?;
         if write.unprivileged {
-            self.strip_privileges(caller, &handle.file).await?;
+            self.rights.strip_privileges(caller, &handle.file).await?;
         }
 
         // The kernel's offset for an append is a guess: other clients may have appended.
@@ -225,12 +265,12 @@ impl MountState {
         }
 
         // A lock or earlier writes may have been lost meanwhile.
-        self.check_locks_after_write(handle, origin)?;
+        self.locking.check_locks_after_write(handle, origin)?;
         handle.check_usable()?;
 
         // For cached files, the kernel requests a sync by itself.
         if handle.uncached && (self.options.sync || write.is_sync()) {
-            self.sync(handle).await?;
+            self.losses.sync(handle).await?;
         } else if write.is_direct() {
             self.complete_direct_write(handle).await?;
         }
@@ -287,25 +327,17 @@ impl MountState {
 
     /// Invalidates the kernel's pages after an append through a cached handle that landed at another offset
     /// than the kernel assumed.
-    fn invalidate_misplaced(self: &Arc<MountState>, inode: u64) {
-        let mount = Arc::clone(self);
+    fn invalidate_misplaced(&self, inode: u64) {
+        let pages = Arc::clone(&self.pages);
         // In another task: the kernel may have pages locked until the write is answered.
-        cairn_host::spawn(async move { mount.invalidate_pages(inode, ALL).await });
+        cairn_host::spawn(async move { pages.invalidate_pages(inode, ALL).await });
     }
 
-    /// Commits written data when a descriptor is being closed, and returns a write-back error to `close`.
-    pub(crate) async fn flush(&self, handle: &FileHandle) -> Result<()> {
-        let file = &handle.file;
-        let flushed =
-            if handle.writable { file.close().await.and(handle.check_usable()) } else { file.leave().await };
-        flushed.map(drop).inspect_err(|_| self.cache.tell(file.inode(), Event::PagesInvalid))
-    }
-
-    /// As [`MountState::flush`], for a `close` by any thread.
+    /// As [`Losses::flush`](crate::losses::Losses::flush), for a `close` by any thread.
     pub(crate) async fn close_descriptor(&self, caller: Caller, handle: &FileHandle) -> Result<()> {
         handle.end_overwrites_at_close(caller);
         let committed = self.commit_if_writing_through(handle).await;
-        self.flush(handle).await.and(committed)
+        self.losses.flush(handle).await.and(committed)
     }
 
     /// Leaves no commit to the background, whose failure the program would not see.
@@ -322,28 +354,21 @@ impl MountState {
         committed.map(drop).inspect_err(|_| self.cache.tell(handle.file.inode(), Event::PagesInvalid))
     }
 
-    /// Records that a descriptor of the handle is closed.
-    pub(crate) fn note_close(&self, handle: &FileHandle) {
-        if !handle.was_closed.swap(true, Ordering::AcqRel) && handle.can_change_pages() {
-            self.cache.tell(handle.file.inode(), Event::DescriptorClosed);
-        }
-    }
-
     /// Closes a handle whose last descriptor is closed and whose mappings are gone.
-    pub(crate) async fn release(self: &Arc<MountState>, number: u64) {
-        self.gone_files.remove(number);
-        let Some(handle) = self.files.get(number) else { return };
+    pub(crate) async fn release(&self, number: u64) {
+        self.files.gone.remove(number);
+        let Some(handle) = self.files.open.get(number) else { return };
         let inode = handle.file.inode();
         handle.file.note_released();
-        self.release_loss(&handle);
-        self.files.remove(number);
-        self.programs.lock().close(inode, number);
+        self.losses.release_loss(&handle);
+        self.files.open.remove(number);
+        self.files.programs.lock().close(inode, number);
 
         let is_mappable = handle.can_change_pages();
         let is_unconfirmed = handle.page_drop.lock().is_some();
         self.cache.tell(inode, Event::HandleReleased { is_mappable, is_unconfirmed });
         if is_mappable && !self.cache.get(inode, Inode::is_mappable) {
-            self.lose_refused_pages(inode);
+            self.losses.lose_refused_pages(inode);
         }
 
         // Mappings may have written after the last close.
@@ -356,10 +381,10 @@ impl MountState {
                 "write-back failed: bytes written through a mapping are not committed"
             );
         }
-        self.unlock_closed(&handle, number).await;
+        self.locking.unlock_closed(&handle, number).await;
 
         // The loss of its writes may be forgotten with the handle.
-        if !self.has_sound_pages(inode) {
+        if !self.pages.has_sound_pages(inode) {
             self.cache.tell(inode, Event::PagesInDoubt);
         }
         drop(handle);
@@ -368,8 +393,33 @@ impl MountState {
         }
 
         // It may have been removed while it was open.
-        self.end_loss_if_removed(Some(inode)).await;
-        self.free_space().await;
+        self.losses.end_loss_if_removed(Some(inode)).await;
+        free_space(&self.cluster).await;
+    }
+
+    /// Records that changed pages of a mapping were refused: the kernel takes them to be written, and will drop them.
+    pub(crate) fn lose_pages(&self, handle: &FileHandle, error: &Error) {
+        let inode = handle.file.inode();
+        // The kernel writes back through any of them.
+        let handles = self.files.handles_for_pages(inode);
+        let users = self.files.programs.lock().users_of(inode);
+        self.locks.note_refusal(inode, &users);
+        if handle.file.loss().is_none() {
+            let path = self.last_paths.of(inode, &self.options.mount_point);
+            tracing::error!(inode, ?path, %error, "stores into a mapping are lost: its pages were refused; write the file again");
+        }
+        // Then no sync may follow, and the program may ignore the result of a `close`.
+        let may_be_only_mapped = handles.iter().any(|opened| opened.was_closed.load(Ordering::Acquire));
+        match Loss::from(error.clone()) {
+            _ if handle.lost_writes().is_some() => {}
+            Loss { cause: Cause::NoRoom, error, .. } => {
+                self.cluster.add_loss(inode, Loss::new(Cause::RefusedPages, error));
+                if may_be_only_mapped {
+                    self.losses.lose_refused_pages(inode);
+                }
+            }
+            Loss { error, .. } => handle.file.record_loss(error),
+        }
     }
 }
 

@@ -11,20 +11,15 @@ use cairn_proto::fs::{Attr, NodeRef};
 use cairn_proto::snapshot::parts;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 
-use crate::callers::credentials::{Caller, ROOT};
+use crate::callers::credentials::ROOT;
 use crate::device::reply::Entry;
+use crate::device::request::Caller;
 use crate::kernel_cache::Inode;
 use crate::kernel_cache::dentries::Name;
-use crate::mount::state::{MountState, node};
+use crate::kernel_cache::node_refs::node;
+use crate::operations::lookup::Lookups;
 
-impl MountState {
-    /// Returns the generation that the kernel gets with an inode.
-    pub(crate) fn generation(&self, inode: u64) -> u64 {
-        // The kernel created the root before its first request, and another generation means
-        // another inode to it.
-        if inode == self.device.root() { 0 } else { self.generation }
-    }
-
+impl Lookups {
     /// Looks up `.` or `..` in an inode that the kernel knows from a handle; `None` for an ordinary name.
     pub(crate) async fn by_handle(&self, caller: Caller, (node, name): Name<'_>) -> Result<Option<Entry>> {
         let (node, attr) = match name {
@@ -32,7 +27,7 @@ impl MountState {
             b".." => {
                 let parent = self.lookup_parent(node.inode()).await?;
                 if let Some((0, _)) = parts(node.inode()) {
-                    self.directories.searches.begin(caller.pid, parent.inode);
+                    self.searches.begin(caller.pid, parent.inode);
                 }
                 (self.cache.get(parent.inode, Inode::current_node), parent)
             }
@@ -43,9 +38,10 @@ impl MountState {
             return Err(ErrorCode::Stale.because("the directory has been moved out of the mounted one"));
         }
         let node = self.device.number(node);
-        Ok(Some(
-            self.show_entry(Entry { attr_ttl: self.attr_ttl(&attr), ..self.entry_without_name(node, &attr) }),
-        ))
+        Ok(Some(self.replies.show_entry(Entry {
+            attr_ttl: self.replies.attr_ttl(&attr),
+            ..self.replies.entry_without_name(node, &attr)
+        })))
     }
 
     async fn lookup_self(&self, inode: u64) -> Result<Attr> {
@@ -55,12 +51,12 @@ impl MountState {
         if attr.nlink == 0 && self.cluster.opened(inode).is_none() {
             return Err(ErrorCode::Stale.because(format!("inode {inode} has no name")));
         }
-        Ok(self.merge_attrs(attr, asked))
+        Ok(self.attrs.merge_attrs(attr, asked))
     }
 
     async fn lookup_parent(&self, inode: u64) -> Result<Attr> {
         let asked = Instant::now();
-        Ok(self.merge_attrs(self.parent_of(inode).await?, asked))
+        Ok(self.attrs.merge_attrs(self.parent_of(inode).await?, asked))
     }
 
     /// Asks the namenode for the parent of a directory.

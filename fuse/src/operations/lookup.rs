@@ -2,20 +2,29 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cairn_engine::Cluster;
 use cairn_host::mountinfo::mounts;
 use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::snapshot::is_snapshot_dir;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::callers::credentials::{Caller, ROOT};
+use crate::callers::credentials::ROOT;
 use crate::callers::programs::Program;
-use crate::device::Node;
 use crate::device::reply::Entry;
+use crate::device::request::Caller;
+use crate::device::{Device, Node};
+use crate::handles::export_handles::Searches;
+use crate::handles::open_files::OpenFiles;
 use crate::kernel_cache::dentries::{Dentry, MAX_DEPTH, Name};
-use crate::kernel_cache::{Event, Inode};
-use crate::mount::state::{MountState, child};
+use crate::kernel_cache::last_paths::LastPaths;
+use crate::kernel_cache::node_refs::child;
+use crate::kernel_cache::{Event, Inode, KernelCache, KnownAttrs, PageCache, Replies};
+use crate::operations::Parts;
+use crate::options::MountOptions;
+use crate::quirks::samba::snapshot_times::{directory_with_times, without_time};
 
 /// Time within which a request is noted that the kernel has sent about as early as a lookup.
 const REQUEST_DELAY: Duration = Duration::from_millis(10);
@@ -27,7 +36,37 @@ pub(crate) enum Found {
     Restart,
 }
 
-impl MountState {
+/// Executes lookups, by name and by file handle.
+pub(crate) struct Lookups {
+    pub(super) searches: Searches,
+
+    pub(super) cluster: Cluster,
+    options: Arc<MountOptions>,
+    pub(super) device: Arc<Device>,
+    files: Arc<OpenFiles>,
+    pub(super) cache: Arc<KernelCache>,
+    last_paths: Arc<LastPaths>,
+    pub(super) attrs: Arc<KnownAttrs>,
+    pages: Arc<PageCache>,
+    pub(super) replies: Arc<Replies>,
+}
+
+impl Lookups {
+    pub(super) fn new(parts: &Parts) -> Lookups {
+        Lookups {
+            searches: Searches::default(),
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            device: parts.device.clone(),
+            files: parts.files.clone(),
+            cache: parts.cache.clone(),
+            last_paths: parts.last_paths.clone(),
+            attrs: parts.attrs.clone(),
+            pages: parts.pages.clone(),
+            replies: parts.replies.clone(),
+        }
+    }
+
     /// Looks up a name.
     pub(crate) async fn lookup(&self, caller: Caller, name: Name<'_>) -> Result<Found> {
         if let Some(entry) = self.by_handle(caller, name).await? {
@@ -36,7 +75,8 @@ impl MountState {
         let _pending = self.cache.dentries.begin_lookup();
         loop {
             let asked = Instant::now();
-            let attr = self.cluster.stat(&self.cred(caller), child(self.stored_name(name))?, false).await?;
+            let attr =
+                self.cluster.stat(&caller.cred(&self.options), child(self.stored_name(name))?, false).await?;
             if attr.kind() == FileKind::File && self.cache.dentries.is_contested(name) {
                 // The kernel does not retry again if this file is gone as well before it is opened.
                 match self.cluster.open_handle(attr.inode).await {
@@ -47,7 +87,7 @@ impl MountState {
                 }
             }
             if self.cache.get(attr.inode, |it| it.may_have_other_acl(&attr)) {
-                self.await_short_reads(attr.inode).await;
+                self.pages.await_short_reads(attr.inode).await;
                 self.cache.tell(attr.inode, Event::AttrOutdated(Some(attr.version)));
             }
             if attr.kind() == FileKind::Directory {
@@ -55,7 +95,12 @@ impl MountState {
             }
             self.cache.directories.displace(name, None);
             let node = self.node_for(caller, name, &attr).await?;
-            return Ok(Found::Entry(self.entry(name, node, &self.merge_attrs(attr, asked), caller.pid)));
+            return Ok(Found::Entry(self.replies.entry(
+                name,
+                node,
+                &self.attrs.merge_attrs(attr, asked),
+                caller.pid,
+            )));
         }
     }
 
@@ -70,7 +115,7 @@ impl MountState {
         }
 
         if directories.displace(name, Some(node)) {
-            return Found::Entry(self.entry_without_name(node, &self.merge_attrs(attr, asked)));
+            return Found::Entry(self.replies.entry_without_name(node, &self.attrs.merge_attrs(attr, asked)));
         }
         if let Some(old) = self.cache.dentries.old_name_beside(node, name, caller.pid)
             && Box::pin(self.give_up_name(caller, &old)).await
@@ -78,14 +123,14 @@ impl MountState {
             return Found::Restart;
         }
 
-        let attr = self.merge_attrs(attr, asked);
+        let attr = self.attrs.merge_attrs(attr, asked);
         let uncached = |entry| Entry { entry_ttl: Duration::ZERO, attr_ttl: Duration::ZERO, ..entry };
         if directories.is_refused(node, caller.pid) && !self.has_mounts_at(name) {
-            let entry = self.entry(name, self.cache.new_alias(attr.inode), &attr, caller.pid);
+            let entry = self.replies.entry(name, self.cache.new_alias(attr.inode), &attr, caller.pid);
             directories.substitute(entry.node, node);
             return Found::Entry(uncached(entry));
         }
-        let entry = self.entry(name, node, &attr, caller.pid);
+        let entry = self.replies.entry(name, node, &attr, caller.pid);
         Found::Entry(if directories.offer(node, caller.pid) { uncached(entry) } else { entry })
     }
 
@@ -116,7 +161,7 @@ impl MountState {
     /// that the caller may have got.
     async fn node_for(&self, caller: Caller, (parent, name): Name<'_>, attr: &Attr) -> Result<Node> {
         // For a file server, another node would be another file handle.
-        if self.is_open_with_loss(attr.inode) && !self.is_file_server(Program::of(caller)) {
+        if self.files.is_open_with_loss(attr.inode) && !Program::of(caller).is_file_server(&self.options) {
             // The older size must not reach the node of the open descriptors: `sendfile` would end there without asking.
             return Ok(self.cache.new_alias(attr.inode));
         }
@@ -190,6 +235,14 @@ impl MountState {
             Err(ErrorCode::Stale.because(format!("a name of inode {}", node.inode())))
         } else {
             Ok(())
+        }
+    }
+
+    /// Returns the name that the cluster has for one of the kernel.
+    fn stored_name<'a>(&self, (parent, name): Name<'a>) -> Name<'a> {
+        match directory_with_times(&self.options, parent.inode()) {
+            Some(_) => (parent, without_time(name)),
+            None => (parent, name),
         }
     }
 }

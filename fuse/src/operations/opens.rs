@@ -1,27 +1,34 @@
 //! Opening and creating files.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use cairn_engine::write_back::{Call, Request};
-use cairn_engine::{File, Handle};
+use cairn_engine::{Cluster, File, Handle};
 use cairn_proto::fs::{Attr, CreateFile};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::callers::credentials::Caller;
 use crate::callers::programs::Program;
 use crate::device::Node;
+use crate::device::attr::is_all_hole;
 use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT_WRITES};
-use crate::device::request::NewMode;
-use crate::handles::FileHandle;
+use crate::device::request::{Caller, NewMode};
+use crate::handles::open_files::OpenFiles;
+use crate::handles::{FileHandle, PageDrop};
 use crate::kernel_cache::dentries::Name;
-use crate::kernel_cache::{Decision, Event, Inode, Keep, PageDrop};
-use crate::ledger::Recorded;
+use crate::kernel_cache::node_refs::child;
+use crate::kernel_cache::{Decision, Event, Inode, Keep, KernelCache, KnownAttrs, PageCache, Replies};
 use crate::ledger::entries::{FILE, FileEntry};
-use crate::mount::state::{MountState, child};
-use crate::operations::sparse::is_all_hole;
-use crate::options::Atime;
+use crate::ledger::{Ledger, Recorded};
+use crate::locks::table::Locks;
+use crate::losses::Losses;
+use crate::operations::Parts;
+use crate::operations::ganesha::GaneshaModes;
+use crate::operations::lookup::Lookups;
+use crate::operations::rights::Rights;
+use crate::options::{Atime, MountOptions};
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
 const MAX_CREATE_ATTEMPTS: usize = 8;
@@ -129,7 +136,47 @@ async fn has_refused_holes(file: &File) -> bool {
     file.has_holes_below_quota().await && file.has_refused_holes(false).await
 }
 
-impl MountState {
+/// Opens and creates files.
+pub(crate) struct Opens {
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    ledger: Arc<Ledger>,
+    files: Arc<OpenFiles>,
+    cache: Arc<KernelCache>,
+    attrs: Arc<KnownAttrs>,
+    pages: Arc<PageCache>,
+    replies: Arc<Replies>,
+    losses: Arc<Losses>,
+    locks: Arc<Locks>,
+    rights: Arc<Rights>,
+    lookups: Arc<Lookups>,
+    ganesha: Arc<GaneshaModes>,
+}
+
+impl Opens {
+    pub(super) fn new(
+        parts: &Parts,
+        rights: &Arc<Rights>,
+        lookups: &Arc<Lookups>,
+        ganesha: &Arc<GaneshaModes>,
+    ) -> Opens {
+        Opens {
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            ledger: parts.ledger.clone(),
+            files: parts.files.clone(),
+            cache: parts.cache.clone(),
+            attrs: parts.attrs.clone(),
+            pages: parts.pages.clone(),
+            replies: parts.replies.clone(),
+            losses: parts.losses.clone(),
+            locks: parts.locks.clone(),
+            rights: rights.clone(),
+            lookups: lookups.clone(),
+            ganesha: ganesha.clone(),
+        }
+    }
+
     /// Opens an existing file. The handle sees all data that any client closed or synced before.
     pub(crate) async fn open(
         &self,
@@ -150,18 +197,18 @@ impl MountState {
         if wanted.writable {
             // Here, because a refusal at the close would lose the writes.
             self.cluster.wait_for_late_changes().await?;
-            self.check_unblocked(caller)?;
+            self.losses.check_unblocked(caller)?;
         }
         // After the descriptor exists, which notices later losses itself.
-        let ended = match self.check_loss(inode, wanted.call()).await {
+        let ended = match self.losses.check_loss(inode, wanted.call()).await {
             Err(_) if self.options.ganesha && !wanted.writable && !wanted.truncate => {
                 return Ok(self.opened_for_stat(caller, file, flags));
             }
             checked => checked?,
         };
         let attr = file.attr();
-        self.check_path(caller, file_node, Some(&attr)).await?;
-        self.require(caller, inode, access_of(flags)).await?;
+        self.lookups.check_path(caller, file_node, Some(&attr)).await?;
+        self.rights.require(caller, inode, access_of(flags)).await?;
         if wanted.writable {
             self.cluster.keep_writable(&file).await?;
         }
@@ -183,7 +230,7 @@ impl MountState {
         }
         let has_refused_holes =
             wanted.readable && wanted.writable && Box::pin(has_refused_holes(&file)).await;
-        self.end_loss(inode, ended);
+        self.losses.end_loss(inode, ended);
 
         // Decide about the pages.
         let epoch = self.cache.get(inode, |it| it.pages.epoch);
@@ -202,7 +249,7 @@ impl MountState {
     fn opened_for_stat(&self, caller: Caller, file: Handle, flags: i32) -> Opened {
         // Around the pages, so that each read comes here and fails, also one at the end of the file.
         let opened = self.opened(caller, file, flags | libc::O_DIRECT, None);
-        if let Some(handle) = self.files.get(opened.handle) {
+        if let Some(handle) = self.files.open.get(opened.handle) {
             // Its file may have no loss of its own, if it is not known which files have one.
             handle.entry.update(|entry| entry.is_revoked = true);
         }
@@ -214,16 +261,16 @@ impl MountState {
         let inode = attr.inode;
         // The mount does not see reads from the kernel's page cache, so a read that updates the access time
         // must not find pages there.
-        let sets_atime = !wanted.no_atime && self.read_updates_atime(attr);
+        let sets_atime = !wanted.no_atime && self.attrs.read_updates_atime(attr);
 
         // To drop the changed pages of a mapping, the kernel would have each one committed by itself.
         let may_be_mapped = self.cache.get(inode, Inode::keeps_pages)
-            || (self.cache.get(inode, Inode::may_be_only_mapped) && self.has_page_user(inode));
-        if (may_be_mapped && !self.must_drop_pages(inode).await)
+            || (self.cache.get(inode, Inode::may_be_only_mapped) && self.files.has_page_user(inode));
+        if (may_be_mapped && !self.pages.must_drop_pages(inode).await)
             || self.retains_pages(file, attr.size, sets_atime)
         {
             if sets_atime && wanted.readable {
-                self.record_read(attr);
+                self.attrs.record_read(attr);
             }
             return Keep::Always;
         }
@@ -236,13 +283,14 @@ impl MountState {
     /// Whether the pages have the file's content, whatever its version is, and are worth keeping.
     fn retains_pages(&self, file: &File, size: u64, sets_atime: bool) -> bool {
         let inode = file.inode();
-        if (sets_atime && self.options.atime == Atime::Always) || !self.has_sound_pages(inode) {
+        if (sets_atime && self.options.atime == Atime::Always) || !self.pages.has_sound_pages(inode) {
             return false;
         }
 
         // All changes were this mount's, and have passed through them.
         let session = self.cluster.sessions_lost();
-        if self.cache.get(inode, |it| it.pages.are_retained(size, session)) && !self.has_changed_pages(inode)
+        if self.cache.get(inode, |it| it.pages.are_retained(size, session))
+            && !self.pages.has_changed_pages(inode)
         {
             return true;
         }
@@ -270,14 +318,14 @@ impl MountState {
         self.cache.tell(inode, Event::Opening(attr));
 
         let needs_refresh = if self.cache.get(inode, Inode::keeps_pages) {
-            self.must_drop_pages(inode).await
+            self.pages.must_drop_pages(inode).await
         } else {
             let content = self.cluster.content_mark(open);
-            let has_changed_pages = self.has_changed_pages(inode);
+            let has_changed_pages = self.pages.has_changed_pages(inode);
             self.cache.get(inode, |it| it.needs_refresh_at_open(attr, content, has_changed_pages))
         };
         if needs_refresh {
-            return self.refresh_pages(open).await;
+            return self.pages.refresh_pages(open).await;
         }
 
         // Otherwise it is enough that the kernel asks for attributes.
@@ -287,7 +335,7 @@ impl MountState {
             self.cache.get(inode, |it| it.attributes.are_of(version))
         };
         if !is_current || (wanted.writable && is_all_hole(attr)) {
-            self.await_short_reads(inode).await;
+            self.pages.await_short_reads(inode).await;
             self.cache.tell(inode, Event::AttrOutdated(Some(version)));
         }
         Ok(())
@@ -309,8 +357,8 @@ impl MountState {
         flags: i32,
         unprivileged: bool,
     ) -> Result<(Entry, Opened)> {
-        self.check_path(caller, name.0, None).await?;
-        let mode = self.mode_of_new(caller, name.0.inode(), mode).await?;
+        self.lookups.check_path(caller, name.0, None).await?;
+        let mode = self.ganesha.mode_of_new(caller, name.0.inode(), mode).await?;
         let wanted = OpenFlags::from(flags);
         let asked = Instant::now();
         let at = child(name)?;
@@ -324,7 +372,7 @@ impl MountState {
             umask: mode.umask,
             ..CreateFile::default()
         };
-        let cred = self.cred(caller);
+        let cred = caller.cred(&self.options);
         let create = || self.cluster.create_handle(&cred, request.clone());
         let created = match wanted.exclusive {
             true => create().await,
@@ -337,14 +385,14 @@ impl MountState {
         let inode = file.inode();
         file.confirm(asked);
         if existed {
-            let ended = self.check_loss(inode, wanted.call()).await?;
-            self.require(caller, inode, access_of(flags)).await?;
+            let ended = self.losses.check_loss(inode, wanted.call()).await?;
+            self.rights.require(caller, inode, access_of(flags)).await?;
             if wanted.truncate {
                 self.truncate_to_zero(caller, &file, unprivileged).await?;
             }
-            self.end_loss(inode, ended);
+            self.losses.end_loss(inode, ended);
         } else if self.options.ganesha {
-            self.exclusive_creates.created(inode, name.0.inode(), mode.bits);
+            self.ganesha.exclusive_creates.created(inode, name.0.inode(), mode.bits);
         }
         let attr = file.attr();
         let drop = self.record_open(&file, attr.version, Keep::IfSameVersion);
@@ -352,7 +400,7 @@ impl MountState {
             // A new file has no pages.
             self.cache.tell(inode, Event::DropConfirmed(drop));
         }
-        Ok((self.created_entry(caller, name, &attr), self.opened(caller, file, flags, drop)))
+        Ok((self.replies.created_entry(caller, name, &attr), self.opened(caller, file, flags, drop)))
     }
 
     fn opened(&self, caller: Caller, file: Handle, flags: i32, drop: Option<PageDrop>) -> Opened {
@@ -372,20 +420,12 @@ impl MountState {
         };
         // The opener's program is recorded with the handle, so its first write needs no system call to find it.
         let last_writer = (!self.options.idmap).then_some((caller.pid, caller.uid));
-        let handle = self.files.insert(|number| FileHandle {
+        let handle = self.files.open.insert(|number| FileHandle {
             page_drop: drop.into(),
             last_writer: last_writer.into(),
             ..self.file_handle(number, file, entry)
         });
         Opened { handle, flags: wanted.kernel_flags(drop.is_none()) }
-    }
-
-    /// Records a request through a descriptor, which shows that its open has returned.
-    pub(crate) fn confirm_open(&self, handle: &FileHandle) {
-        let drop = handle.page_drop.lock().take();
-        if let Some(drop) = drop {
-            self.cache.tell(handle.file.inode(), Event::DropConfirmed(drop));
-        }
     }
 
     /// Returns the handle with this number of a file that this process has opened.
@@ -394,7 +434,7 @@ impl MountState {
         file.read_ahead_eagerly();
         let opener =
             entry.process.map(Program::Process).or(entry.user.map(Program::User)).unwrap_or(Program::Unknown);
-        self.programs.lock().open(entry.inode, number, opener);
+        self.files.programs.lock().open(entry.inode, number, opener);
         if entry.has_lost_exclusive_lock {
             self.locks.fence.add(number, opener);
         }
@@ -426,11 +466,11 @@ impl MountState {
     /// truncated, because that frees space.
     async fn truncate_to_zero(&self, caller: Caller, open: &File, unprivileged: bool) -> Result<()> {
         open.prepare_rewrite().await?;
-        self.before_truncation(open, 0);
+        self.pages.before_truncation(open, 0);
         open.truncate(0).await?;
         self.cache.tell(open.inode(), Event::Emptied);
         if unprivileged {
-            self.strip_privileges(caller, open).await?;
+            self.rights.strip_privileges(caller, open).await?;
         }
         Ok(())
     }

@@ -6,14 +6,16 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use cairn_engine::{Author, File};
+use cairn_engine::{Author, Cluster, File};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::callers::credentials::Caller;
+use crate::device::request::Caller;
 use crate::handles::FileHandle;
-use crate::kernel_cache::{ALL, Event, Inode};
-use crate::mount::state::MountState;
+use crate::kernel_cache::{ALL, Event, Inode, KernelCache, PageCache};
+use crate::locks::Locking;
+use crate::operations::Parts;
+use crate::operations::rights::Rights;
 
 /// Size up to which files in delegated directories are copied instead of shared, in bytes.
 const MAX_COPIED_BYTES: u64 = 128 << 10;
@@ -43,7 +45,26 @@ impl FallocateMode {
     }
 }
 
-impl MountState {
+/// Executes `fallocate` and `copy_file_range`.
+pub(crate) struct Ranges {
+    cluster: Cluster,
+    cache: Arc<KernelCache>,
+    pages: Arc<PageCache>,
+    locking: Arc<Locking>,
+    rights: Arc<Rights>,
+}
+
+impl Ranges {
+    pub(super) fn new(parts: &Parts, rights: &Arc<Rights>) -> Ranges {
+        Ranges {
+            cluster: parts.cluster.clone(),
+            cache: parts.cache.clone(),
+            pages: parts.pages.clone(),
+            locking: parts.locking.clone(),
+            rights: rights.clone(),
+        }
+    }
+
     /// Allocates or clears a range of a file, as `mode` says.
     pub(crate) async fn fallocate(
         &self,
@@ -58,7 +79,7 @@ impl MountState {
             .checked_add(length)
             .filter(|&end| end <= MAX_FILE_SIZE)
             .ok_or_else(|| ErrorCode::FileTooBig.because("fallocate"))?;
-        self.check_locks(handle).await?;
+        self.locking.check_locks(handle).await?;
         self.strip_for(caller, &handle.file).await?;
         let asked = Instant::now();
         let file = &handle.file;
@@ -96,14 +117,14 @@ impl MountState {
 
     /// Makes `to` share a range of `from`. Returns the number of shared bytes, perhaps fewer than `length`.
     pub(crate) async fn copy_file_range(
-        self: &Arc<MountState>,
+        &self,
         caller: Caller,
         (from, offset): (&FileHandle, u64),
         (to, to_offset): (&FileHandle, u64),
         length: u64,
     ) -> Result<u32> {
-        self.check_locks(from).await?;
-        self.check_locks(to).await?;
+        self.locking.check_locks(from).await?;
+        self.locking.check_locks(to).await?;
         let is_own = |open: &File| self.cluster.is_own(open.inode());
         if from.file.attr().size <= MAX_COPIED_BYTES && is_own(&from.file) && is_own(&to.file) {
             // The kernel copies the data instead, which does not wait for a namenode.
@@ -127,11 +148,11 @@ impl MountState {
             cloned => cloned.inspect_err(|_| self.cache.tell(to.file.inode(), Event::PagesInvalid))?,
         };
         if cloned > 0 {
-            self.before_growth(to.file.inode(), to_offset + cloned).await;
+            self.pages.before_growth(to.file.inode(), to_offset + cloned).await;
         }
         self.cache.tell(to.file.inode(), Event::ContentChanged);
         if self.cache.get(to.file.inode(), Inode::has_aliases) {
-            Box::pin(self.drop_outdated_pages(to.file.inode(), ALL, None)).await;
+            Box::pin(self.pages.drop_outdated_pages(to.file.inode(), ALL, None)).await;
         }
         u32::try_from(cloned).map_err(|_| ErrorCode::Malformed.because("more bytes cloned than requested"))
     }
@@ -139,7 +160,7 @@ impl MountState {
     /// Removes the set-id bits, as the kernel leaves that to the mount. Unlike for a write, it
     /// does not say when.
     async fn strip_for(&self, caller: Caller, open: &File) -> Result<()> {
-        if caller.is_root() { Ok(()) } else { self.strip_privileges(caller, open).await }
+        if caller.is_root() { Ok(()) } else { self.rights.strip_privileges(caller, open).await }
     }
 }
 

@@ -5,13 +5,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_engine::Cluster;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::device::Node;
 use crate::handles::FileHandle;
-use crate::kernel_cache::{Decision, Event, Inode, RootLock};
-use crate::mount::state::MountState;
+use crate::kernel_cache::{Decision, Event, Inode, KernelCache, KnownAttrs, PageCache, RootLock};
+use crate::locks::Locking;
+use crate::losses::Losses;
+use crate::operations::Parts;
 
 /// Number of attempts after which a read fails.
 const MAX_ATTEMPTS: usize = 100;
@@ -20,10 +23,31 @@ const RAISE_DELAY: Duration = Duration::from_millis(1);
 /// Number of zeros at the end of a page from which on it is checked for a hole.
 const ZEROS_OF_HOLE: usize = 64;
 
-impl MountState {
+/// Executes reads.
+pub(crate) struct Reads {
+    cluster: Cluster,
+    cache: Arc<KernelCache>,
+    attrs: Arc<KnownAttrs>,
+    pages: Arc<PageCache>,
+    losses: Arc<Losses>,
+    locking: Arc<Locking>,
+}
+
+impl Reads {
+    pub(super) fn new(parts: &Parts) -> Reads {
+        Reads {
+            cluster: parts.cluster.clone(),
+            cache: parts.cache.clone(),
+            attrs: parts.attrs.clone(),
+            pages: parts.pages.clone(),
+            losses: parts.losses.clone(),
+            locking: parts.locking.clone(),
+        }
+    }
+
     /// Reads `length` bytes, or fewer at the end of the file.
     async fn read(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
-        self.check_locks(handle).await?;
+        self.locking.check_locks(handle).await?;
         if handle.can_change_pages() {
             handle.file.check_room_for_pages(offset, length as u64).await?;
         }
@@ -34,25 +58,25 @@ impl MountState {
         handle.check_usable()?;
         // The kernel takes refused pages for clean, and may have evicted them.
         let (inode, range) = (handle.file.inode(), offset..offset.saturating_add(length as u64));
-        self.check_scope(inode, |_| self.cache.get(inode, |it| it.may_be_refused(range)))?;
+        self.losses.check_scope(inode, |_| self.cache.get(inode, |it| it.may_be_refused(range)))?;
         if !handle.no_atime {
-            self.record_read(&handle.file.attr());
+            self.attrs.record_read(&handle.file.attr());
         }
         Ok(data)
     }
 
-    /// As [`MountState::read`], around the pages: it returns all that any client has synced. Under a lease, that takes no message.
+    /// As [`Reads::read`], around the pages: it returns all that any client has synced. Under a lease, that takes no message.
     pub(crate) async fn read_direct(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
         let inode = handle.file.inode();
         if !self.cluster.is_leased(&handle.file) && !self.cluster.is_own(inode) && !is_inside(inode) {
-            Box::pin(self.refresh(&handle.file)).await?;
+            Box::pin(self.attrs.refresh(&handle.file)).await?;
         }
         self.read(handle, offset, length).await
     }
 
-    /// As [`MountState::read`], for the kernel's pages. The kernel repeats a read-ahead that fails.
+    /// As [`Reads::read`], for the kernel's pages. The kernel repeats a read-ahead that fails.
     pub(crate) async fn read_pages(
-        self: &Arc<MountState>,
+        &self,
         node: Node,
         thread: u32,
         handle: &FileHandle,
@@ -81,10 +105,10 @@ impl MountState {
             }
 
             // Lower the kernel's size before the reply.
-            let Some(kernel) = Box::pin(self.kernel_inode(node, thread, RootLock::Free)).await? else {
+            let Some(kernel) = Box::pin(self.pages.kernel_inode(node, thread, RootLock::Free)).await? else {
                 return Ok(data);
             };
-            let is_stuck = !kernel.ends_within(end) && !Box::pin(self.correct(inode, &kernel)).await;
+            let is_stuck = !kernel.ends_within(end) && !Box::pin(self.pages.correct(inode, &kernel)).await;
             if kernel.ends_within(end) {
                 return Ok(data);
             } else if is_stuck {

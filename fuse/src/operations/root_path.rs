@@ -3,9 +3,11 @@
 //! A mount stays with its directory wherever that is moved, and `cairn rm` is a move. So before a change, the mount checks that
 //! the directory's last known path still leads to it. Under leases that takes no message.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_engine::Cluster;
 use cairn_proto::fs::NodeRef;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
@@ -13,16 +15,16 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::callers::credentials::ROOT;
+use crate::device::Device;
 use crate::device::request::Write;
-use crate::mount::state::{MountState, node};
+use crate::kernel_cache::node_refs::node;
+use crate::operations::Parts;
+use crate::options::MountOptions;
 
 /// Interval between two looks that no call depends on.
 const ROOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where the mounted directory is.
-#[derive(Default)]
-pub(crate) struct RootPath(Mutex<Known>);
-
 #[derive(Clone, Default)]
 struct Known {
     /// Empty if the namenodes do not tell.
@@ -42,7 +44,25 @@ impl Known {
     }
 }
 
-impl MountState {
+/// Follows the mounted directory.
+pub(crate) struct RootPath {
+    known: Mutex<Known>,
+
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    device: Arc<Device>,
+}
+
+impl RootPath {
+    pub(super) fn new(parts: &Parts) -> RootPath {
+        RootPath {
+            known: Mutex::default(),
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            device: parts.device.clone(),
+        }
+    }
+
     /// Whether the mounted directory can be moved at all.
     fn has_movable_root(&self) -> bool {
         self.device.root() != ROOT_INODE && !is_inside(self.device.root())
@@ -50,7 +70,7 @@ impl MountState {
 
     /// Whether leases cover the path of the mounted directory.
     pub(crate) fn is_root_leased(&self) -> bool {
-        self.cluster.uses_leases() && !self.root_path.0.lock().is_confined
+        self.cluster.uses_leases() && !self.known.lock().is_confined
     }
 
     /// Fails if the mounted directory is in the trash.
@@ -62,11 +82,11 @@ impl MountState {
         }
     }
 
-    /// As [`MountState::check_root`], before a write. Without leases, a buffered write leaves the message to its `close` or `fsync`.
+    /// As [`RootPath::check_root`], before a write. Without leases, a buffered write leaves the message to its `close` or `fsync`.
     pub(crate) async fn check_root_for(&self, write: Write) -> Result<()> {
         let can_defer =
             !self.is_root_leased() && !write.is_append() && !write.is_sync() && !write.is_direct() && {
-                let known = self.root_path.0.lock();
+                let known = self.known.lock();
                 known.is_recent() && !known.is_in_trash()
             };
         // The kernel would drop the pages of a mapping, which may have been changed before.
@@ -74,18 +94,18 @@ impl MountState {
     }
 
     async fn is_root_in_trash(&self) -> Result<bool> {
-        let known = self.root_path.0.lock().clone();
+        let known = self.known.lock().clone();
         if known.path.is_empty() {
             return if known.is_recent() { Ok(false) } else { self.locate_root().await };
         }
         match self.follow(&known.path).await {
             Ok(inode) if inode == self.device.root() => {
-                self.root_path.0.lock().asked = Some(Instant::now());
+                self.known.lock().asked = Some(Instant::now());
                 Ok(known.is_in_trash())
             }
             Err(error) if !error.code.is_final() => Err(error),
             Err(error) if error.code == ErrorCode::PermissionDenied => {
-                self.root_path.0.lock().is_confined = true;
+                self.known.lock().is_confined = true;
                 self.locate_root().await
             }
             _ => self.locate_root().await,
@@ -125,7 +145,7 @@ impl MountState {
             Err(error) if error.code.is_final() => Bytes::new(),
             Err(error) => return Err(error),
         };
-        let mut known = self.root_path.0.lock();
+        let mut known = self.known.lock();
         let found = Known { path, asked: Some(Instant::now()), ..*known };
         if found.is_in_trash() && !known.is_in_trash() {
             tracing::warn!(

@@ -2,102 +2,117 @@
 
 use std::ops::Range;
 
-use cairn_engine::File;
+use cairn_engine::{Cluster, File};
 use cairn_proto::fs::{FsStats, GetLayout, Layout, answer, query};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::callers::credentials::ROOT;
+use crate::device::Device;
 use crate::device::reply::{BLOCK_BYTES, Space};
 use crate::handles::FileHandle;
-use crate::mount::state::{MountState, node};
+use crate::kernel_cache::PageCache;
+use crate::kernel_cache::node_refs::node;
 use crate::operations::sparse::hole_from;
 
 /// Maximum number of extents in one reply.
 const EXTENTS_PER_STEP: u32 = 1024;
 
-impl MountState {
-    /// Returns the space of the whole cluster, or what quotas leave of it at `inode`. At the
-    /// mount point, pending writes are included: umount(8) calls `statfs` before it
-    /// unmounts, and does not wait for a FUSE server.
-    pub(crate) async fn statfs(&self, inode: u64) -> Result<Space> {
-        // An open file makes the unmount fail anyway.
-        if inode == self.device.root()
-            && !self.cluster.is_rewriting()
-            && let Err(error) = self.cluster.write_back().await
-        {
-            tracing::error!(%error, "write-back failed: the latest writes are not committed");
-        }
-        Ok(space(&self.cluster.fs_stats_at(inode).await?))
+/// Returns the space of the whole cluster, or what quotas leave of it at `inode`. At the
+/// mount point, pending writes are included: umount(8) calls `statfs` before it
+/// unmounts, and does not wait for a FUSE server.
+pub(crate) async fn statfs(cluster: &Cluster, device: &Device, inode: u64) -> Result<Space> {
+    // An open file makes the unmount fail anyway.
+    if inode == device.root()
+        && !cluster.is_rewriting()
+        && let Err(error) = cluster.write_back().await
+    {
+        tracing::error!(%error, "write-back failed: the latest writes are not committed");
     }
+    Ok(space(&cluster.fs_stats_at(inode).await?))
+}
 
-    /// Returns the next data (`SEEK_DATA`) or hole (`SEEK_HOLE`) at or after `offset`, if there is one.
-    ///
-    /// The kernel does not write back data written through mappings first, so a hole is certain
-    /// only after that.
-    pub(crate) async fn lseek(&self, handle: &FileHandle, offset: u64, whence: i32) -> Result<Option<u64>> {
-        let for_data = match whence {
-            libc::SEEK_DATA => true,
-            libc::SEEK_HOLE => false,
-            _ => return Err(ErrorCode::Invalid.because(format!("lseek whence {whence}"))),
-        };
-        let file = &handle.file;
-        file.commit().await?;
-        let mut at = offset;
-        // End of the range in which holes are certain.
-        let mut written_back = offset;
-        loop {
-            let layout = self.extents(file.inode(), at).await?;
-            let size = layout.attr.as_ref().map_or(0, |attr| attr.size);
-            if offset >= size {
-                return Ok(None);
-            }
-            let hole = hole_from(&layout.extents, at, size);
-            if for_data && hole.start > at {
-                return Ok(Some(at));
-            }
-            if !layout.end && hole.start > at && hole.end == size {
-                // Data may continue where this part of the layout ends.
-                at = hole.start;
-                continue;
-            }
-            if hole.end > written_back && !hole.is_empty() && self.write_back(file, &hole).await? {
-                written_back = hole.end;
-                continue;
-            }
-            // The end of a file counts as a hole.
-            return Ok(if for_data { Some(hole.end).filter(|&end| end < size) } else { Some(hole.start) });
+/// Returns the next data (`SEEK_DATA`) or hole (`SEEK_HOLE`) at or after `offset`, if there is one.
+///
+/// The kernel does not write back data written through mappings first, so a hole is certain
+/// only after that.
+pub(crate) async fn lseek(
+    cluster: &Cluster,
+    pages: &PageCache,
+    handle: &FileHandle,
+    offset: u64,
+    whence: i32,
+) -> Result<Option<u64>> {
+    let for_data = match whence {
+        libc::SEEK_DATA => true,
+        libc::SEEK_HOLE => false,
+        _ => return Err(ErrorCode::Invalid.because(format!("lseek whence {whence}"))),
+    };
+    let file = &handle.file;
+    file.commit().await?;
+    let mut at = offset;
+    // End of the range in which holes are certain.
+    let mut written_back = offset;
+    loop {
+        let layout = extents(cluster, file.inode(), at).await?;
+        let size = layout.attr.as_ref().map_or(0, |attr| attr.size);
+        if offset >= size {
+            return Ok(None);
         }
+        let hole = hole_from(&layout.extents, at, size);
+        if for_data && hole.start > at {
+            return Ok(Some(at));
+        }
+        if !layout.end && hole.start > at && hole.end == size {
+            // Data may continue where this part of the layout ends.
+            at = hole.start;
+            continue;
+        }
+        if hole.end > written_back && !hole.is_empty() && write_back(pages, file, &hole).await? {
+            written_back = hole.end;
+            continue;
+        }
+        // The end of a file counts as a hole.
+        return Ok(if for_data { Some(hole.end).filter(|&end| end < size) } else { Some(hole.start) });
     }
+}
 
-    /// Makes the kernel write back data written to a range through mappings. Returns whether there was any.
-    ///
-    /// Meanwhile, the program that looks for holes has the inode locked in the kernel. Writing pages back
-    /// does not take that lock, so it does not wait for this reply.
-    async fn write_back(&self, file: &File, range: &Range<u64>) -> Result<bool> {
-        let inode = file.inode();
-        if is_inside(inode) {
-            return Ok(false);
-        }
-        let before = file.attr().version;
-        self.invalidate_pages(inode, range.clone()).await?;
-        file.commit().await?;
-        Ok(file.attr().version != before)
+/// Makes the kernel write back data written to a range through mappings. Returns whether there was any.
+///
+/// Meanwhile, the program that looks for holes has the inode locked in the kernel. Writing pages back
+/// does not take that lock, so it does not wait for this reply.
+async fn write_back(pages: &PageCache, file: &File, range: &Range<u64>) -> Result<bool> {
+    let inode = file.inode();
+    if is_inside(inode) {
+        return Ok(false);
     }
+    let before = file.attr().version;
+    pages.invalidate_pages(inode, range.clone()).await?;
+    file.commit().await?;
+    Ok(file.attr().version != before)
+}
 
-    async fn extents(&self, inode: u64, offset: u64) -> Result<Layout> {
-        let request = GetLayout {
-            at: Some(node(inode)),
-            follow: false,
-            offset,
-            length: MAX_FILE_SIZE,
-            limit: EXTENTS_PER_STEP,
-        };
-        match self.cluster.query(&ROOT, query::Op::Layout(request)).await? {
-            answer::Result::Layout(layout) => Ok(layout),
-            _ => Err(ErrorCode::Malformed.because("the answer to a layout query")),
-        }
+async fn extents(cluster: &Cluster, inode: u64, offset: u64) -> Result<Layout> {
+    let request = GetLayout {
+        at: Some(node(inode)),
+        follow: false,
+        offset,
+        length: MAX_FILE_SIZE,
+        limit: EXTENTS_PER_STEP,
+    };
+    match cluster.query(&ROOT, query::Op::Layout(request)).await? {
+        answer::Result::Layout(layout) => Ok(layout),
+        _ => Err(ErrorCode::Malformed.because("the answer to a layout query")),
+    }
+}
+
+/// Frees space if the cluster is full: a removed file keeps its space while it is registered as open,
+/// which it is for a moment after its last close.
+pub(super) async fn free_space(cluster: &Cluster) {
+    if cluster.is_full() {
+        cluster.release_files().await;
+        cluster.may_have_room();
     }
 }
 

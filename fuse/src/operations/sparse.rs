@@ -2,15 +2,10 @@
 
 use std::ops::Range;
 
-use cairn_proto::fs::{Attr, Extent, FileKind};
+use cairn_proto::fs::Extent;
 
 fn end(extent: &Extent) -> u64 {
     extent.file_offset.saturating_add(extent.length)
-}
-
-/// Whether a file has a size and, as far as the cluster knows, no data.
-pub(crate) fn is_all_hole(attr: &Attr) -> bool {
-    attr.size > 0 && attr.allocated == 0 && attr.kind() == FileKind::File
 }
 
 /// Returns the first byte at or after `offset` that lies in one of `extents`, which are in file order.

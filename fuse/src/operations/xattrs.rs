@@ -1,20 +1,30 @@
 //! Extended attributes, access control lists among them.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use cairn_engine::object_record;
 use cairn_engine::version::Mixed;
 use cairn_engine::write_back::{Item, Scope};
+use cairn_engine::{Cluster, object_record};
 use cairn_proto::fs::{FileKind, RemoveXattr, SetXattr, XattrMode, mutation, outcome};
 use cairn_proto::limits::MAX_XATTR_VALUE;
 use cairn_proto::{ErrorCode, Result, path};
 use parking_lot::Mutex;
 
-use crate::callers::credentials::{Caller, ROOT};
-use crate::losses::HAS_LOSSES;
-use crate::mount::state::{MountState, node};
+use crate::callers::credentials::ROOT;
+use crate::device::Device;
+use crate::device::request::Caller;
+use crate::handles::verdicts::ACCEPT_LOSS;
+use crate::kernel_cache::dentries::Name;
+use crate::kernel_cache::node_refs::{child, node};
+use crate::kernel_cache::{KernelCache, KnownAttrs};
+use crate::losses::{HAS_LOSSES, Losses};
+use crate::operations::Parts;
+use crate::operations::rights::Rights;
+use crate::options::MountOptions;
+use crate::quirks::samba::streams::{RemovedStreams, STREAM_PREFIXES, Stream};
 
 /// Not supported: a change of content must remove capabilities, and the mount does not see every change.
 const CAPABILITY: &[u8] = b"security.capability";
@@ -33,9 +43,37 @@ const MAX_ACLS: usize = 4096;
 /// The access control lists of directories, each with the version that it belongs to. The kernel drops a list whenever
 /// it gets attributes, and needs it for each path through the directory. `None`: it has only a default list.
 #[derive(Default)]
-pub(crate) struct DirectoryAcls(Mutex<HashMap<u64, (u64, Option<Bytes>)>>);
+struct DirectoryAcls(Mutex<HashMap<u64, (u64, Option<Bytes>)>>);
 
-impl MountState {
+/// Executes the requests about extended attributes.
+pub(crate) struct Xattrs {
+    acls: DirectoryAcls,
+    removed_streams: RemovedStreams,
+
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    device: Arc<Device>,
+    cache: Arc<KernelCache>,
+    attrs: Arc<KnownAttrs>,
+    losses: Arc<Losses>,
+    rights: Arc<Rights>,
+}
+
+impl Xattrs {
+    pub(super) fn new(parts: &Parts, rights: &Arc<Rights>) -> Xattrs {
+        Xattrs {
+            acls: DirectoryAcls::default(),
+            removed_streams: RemovedStreams::default(),
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            device: parts.device.clone(),
+            cache: parts.cache.clone(),
+            attrs: parts.attrs.clone(),
+            losses: parts.losses.clone(),
+            rights: rights.clone(),
+        }
+    }
+
     /// Returns the value of one attribute.
     pub(crate) async fn getxattr(&self, caller: Caller, inode: u64, name: Bytes) -> Result<Bytes> {
         // Read by every `ls` and before every exec, or at every permission check: not worth a namenode call.
@@ -63,9 +101,9 @@ impl MountState {
         if name == ACCESS_LIST && self.cache.attr_ttl.is_exact() {
             return self.access_list(inode).await?.ok_or_else(|| ErrorCode::NoAttribute.into());
         }
-        let value = self.cluster.get_xattr(&self.cred(caller), node(inode), name.clone()).await;
+        let value = self.cluster.get_xattr(&caller.cred(&self.options), node(inode), name.clone()).await;
         // Like the mode, the access list stays readable: the kernel needs it to let anybody accept the loss.
-        self.check_scope(inode, |scope| name != ACCESS_LIST && scope.has(Item::xattr(&name)))?;
+        self.losses.check_scope(inode, |scope| name != ACCESS_LIST && scope.has(Item::xattr(&name)))?;
         if name == object_record::ATTRIBUTE {
             return Ok(object_record::for_program(
                 value?,
@@ -79,7 +117,7 @@ impl MountState {
         let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
         // Changes of a delegated directory make no new version here.
         let is_kept = attr.kind() == FileKind::Directory && !attr.delegated;
-        let known = self.directories.acls.0.lock().get(&inode).cloned();
+        let known = self.acls.0.lock().get(&inode).cloned();
         if let Some((_, list)) = known.filter(|(version, _)| is_kept && *version == attr.version) {
             return Ok(list);
         }
@@ -89,7 +127,7 @@ impl MountState {
             list => Some(list?),
         };
         if is_kept {
-            let mut lists = self.directories.acls.0.lock();
+            let mut lists = self.acls.0.lock();
             if lists.len() >= MAX_ACLS {
                 lists.clear();
             }
@@ -101,8 +139,8 @@ impl MountState {
     /// Returns all names, each terminated by a NUL.
     pub(crate) async fn listxattr(&self, caller: Caller, inode: u64) -> Result<Bytes> {
         self.removed_streams.forget(caller);
-        let names = self.cluster.list_xattr(&self.cred(caller), node(inode)).await?;
-        self.check_scope(inode, Scope::has_xattrs)?;
+        let names = self.cluster.list_xattr(&caller.cred(&self.options), node(inode)).await?;
+        self.losses.check_scope(inode, Scope::has_xattrs)?;
         Ok(name_list(names.iter().filter(|name| is_visible(caller, name))))
     }
 
@@ -153,14 +191,14 @@ impl MountState {
 
     async fn mutate(&self, caller: Caller, op: mutation::Op) -> Result<()> {
         let asked = Instant::now();
-        let changed = self.cluster.mutate(&self.cred(caller), op).await;
+        let changed = self.cluster.mutate(&caller.cred(&self.options), op).await;
         match &changed {
             // The access control list has changed: the reply has the new mode, and tells whether
             // there is a list.
             Ok(outcome::Result::Attr(attr)) => {
-                self.merge_attrs(*attr, asked);
+                self.attrs.merge_attrs(*attr, asked);
             }
-            _ => self.note_indirect_change(),
+            _ => self.attrs.note_indirect_change(),
         }
         // Every change updates the inode's ctime, so its old attributes are outdated.
         changed.map(drop)
@@ -174,6 +212,55 @@ impl MountState {
         }
         let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
         Ok(attr.mode & SETGID != 0 && !caller.is_member(attr.gid))
+    }
+
+    /// Lets programs use what is left of a file, or of all files if `inode` is the root. Fails if one is still open.
+    pub(crate) async fn accept_loss(&self, caller: Caller, inode: u64) -> Result<()> {
+        self.rights.require(caller, inode, libc::W_OK).await?;
+        match inode == self.device.root() {
+            true => self.losses.accept_loss_at_root(caller).await,
+            false => self.losses.end_losses(caller, inode).await,
+        }
+    }
+
+    /// Accepts the loss of a name in a directory, for a caller who could replace it.
+    pub(crate) async fn accept_loss_at(&self, caller: Caller, name: Name<'_>) -> Result<()> {
+        if !cairn_proto::path::is_plain_name(name.1) {
+            return Err(ErrorCode::Invalid
+                .because(format!("the value of {ACCEPT_LOSS} is a name in the directory, or empty")));
+        }
+        let attr = self.cluster.stat(&caller.cred(&self.options), child(name)?, false).await?;
+        self.accept_loss(caller, attr.inode).await
+    }
+
+    /// Returns the attribute that the caller is about to remove, if it is a stream of a file server.
+    async fn stream(&self, caller: Caller, inode: u64, name: &Bytes) -> Result<Option<Stream>> {
+        if !self.options.is_for_file_server() || !STREAM_PREFIXES.iter().any(|it| name.starts_with(it)) {
+            return Ok(None);
+        }
+
+        let value = self.cluster.get_xattr(&ROOT, node(inode), name.clone()).await?;
+        // Copies, because a slice would keep the whole buffer of its message.
+        let [name, value] = [name, &value].map(|bytes| Bytes::copy_from_slice(bytes));
+        Ok(Some(Stream { thread: caller.pid, inode, name, value }))
+    }
+
+    /// Gives the inode at a name the streams back that the caller has just removed from it.
+    pub(crate) async fn restore_streams(&self, caller: Caller, name: Name<'_>) -> Result<()> {
+        if !self.removed_streams.has_any(caller) {
+            return Ok(());
+        }
+
+        let inode = self.cluster.stat(&ROOT, child(name)?, false).await?.inode;
+        while let Some(Stream { name, value, .. }) = self.removed_streams.take(caller, inode) {
+            // Another client may have written the stream anew. And a full cluster must not prevent a deletion.
+            if let Err(error) =
+                self.setxattr(caller, inode, name, value, libc::XATTR_CREATE, Some(false)).await
+            {
+                tracing::warn!(%error, inode, "a stream of a deleted file was not kept");
+            }
+        }
+        Ok(())
     }
 }
 

@@ -5,9 +5,9 @@ use std::ops::Range;
 use cairn_engine::ContentMark;
 use cairn_proto::fs::Attr;
 
-use super::pages::PageDrop;
 use crate::device::Node;
 use crate::device::reply::Stat;
+use crate::handles::PageDrop;
 
 /// What happens to an inode. An event that names no decision always gets [`Decision::Proceed`].
 #[derive(Clone, Debug)]

@@ -9,16 +9,12 @@ use std::ops::Range;
 use cairn_engine::ContentMark;
 
 use super::events::{Decision, Keep};
+use crate::handles::PageDrop;
 
 /// All pages of a file.
 pub(crate) const ALL: Range<u64> = 0..u64::MAX;
 /// Size below which a file is fetched again, with a single request.
 const MIN_RETAINED_BYTES: u64 = 256 << 10;
-
-/// An open that has the kernel drop the pages. The kernel does so after the reply, and other opens can return meanwhile. So the
-/// old pages are gone only when a request comes through the new descriptor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PageDrop(pub(super) u64);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Version {

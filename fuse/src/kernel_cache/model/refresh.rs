@@ -8,7 +8,8 @@ use cairn_proto::fs::Attr;
 
 use super::Inode;
 use super::events::Decision;
-use super::pages::{ALL, PageDrop};
+use super::pages::ALL;
+use crate::handles::PageDrop;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Refresh {

@@ -11,10 +11,11 @@ use super::events::Decision::*;
 use super::events::Event::*;
 use super::events::{Decision, Effect, Event, Keep};
 use super::nodes::MAX_ALIAS;
-use super::pages::{ALL, PageDrop};
+use super::pages::ALL;
 use super::table::{GENERATION_INODES, Table};
 use crate::device::Node;
 use crate::device::reply::Stat;
+use crate::handles::PageDrop;
 
 const FILE: u64 = 7;
 const LARGE: ContentMark = ContentMark { size: 1 << 20, overwrites: 3, sessions_lost: 0 };

@@ -14,18 +14,19 @@ use cairn_proto::fs::{LockKind, LockMode, LockRange};
 use cairn_proto::{Error, ErrorCode};
 
 use super::errno::errno;
-use crate::callers::credentials::Caller;
 use crate::callers::interrupts::{RequestKind, Signal};
 use crate::callers::programs::Program;
 use crate::device::reply::{Listing, Opened, Reply};
-use crate::device::request::{Change, Header, Lock, OP_NAMES, Operation};
+use crate::device::request::{Caller, Change, Header, Lock, OP_NAMES, Operation};
+use crate::handles::verdicts::ACCEPT_LOSS;
 use crate::kernel_cache::ALL;
 use crate::locks::LockRequest;
 use crate::locks::fence::{Origin, Requester};
 use crate::locks::table::LockOwner;
-use crate::losses::{ACCEPT_LOSS, ACCEPT_LOSS_AS_ANYBODY};
+use crate::losses::ACCEPT_LOSS_AS_ANYBODY;
 use crate::mount::state::MountState;
 use crate::operations::lookup::Found;
+use crate::operations::space;
 
 /// Oldest minor version of the protocol whose kernels are known to keep a cached name after a failed lookup.
 const KEEPS_NAMES: u32 = 45;
@@ -136,14 +137,14 @@ async fn check_change(mount: &MountState, caller: Caller, operation: &Operation)
         Operation::SetXattr { name, .. } if name == ACCEPT_LOSS || name == ACCEPT_LOSS_AS_ANYBODY => Ok(()),
         _ if is_unrepeatable(operation) => {
             if !is_write(operation) {
-                mount.check_unblocked(caller)?;
+                mount.losses.check_unblocked(caller)?;
             }
-            mount.check_root().await?;
-            mount.check_fence(Origin::Call(caller)).await
+            mount.ops.root_path.check_root().await?;
+            mount.locking.check_fence(Origin::Call(caller)).await
         }
-        Operation::Sync { .. } | Operation::SyncDir { .. } => mount.check_root().await,
+        Operation::Sync { .. } | Operation::SyncDir { .. } => mount.ops.root_path.check_root().await,
         Operation::Open { flags, .. } if flags & libc::O_ACCMODE != libc::O_RDONLY => {
-            mount.check_root().await
+            mount.ops.root_path.check_root().await
         }
         _ => Ok(()),
     }
@@ -156,7 +157,7 @@ pub(super) async fn execute(
     operation: Operation,
     signal: Option<&Signal>,
 ) -> Result<Reply, i32> {
-    if let Some(reply) = mount.reply_to_own_call(&header, &operation) {
+    if let Some(reply) = mount.pages.reply_to_own_call(&header, &operation) {
         return Ok(reply);
     }
     if mount.activity.has_ended() && !matches!(&operation, Operation::Write { write, .. } if write.from_cache)
@@ -211,7 +212,7 @@ pub(super) async fn execute(
                 applied.map_err(|error| errno(name, header.node.inode(), &error))?;
             }
             if let Some(gap) = gap {
-                mount.after_own_change(header.node, gap).await;
+                mount.pages.after_own_change(header.node, gap).await;
             }
             mount.cache.note_reply(header.node, &reply);
             return Ok(reply);
@@ -220,9 +221,9 @@ pub(super) async fn execute(
         Err(Failure::Error(error)) => error,
     };
     // The kernel copies a write into its pages first, and may keep them if the write fails.
-    if writer.and_then(|handle| mount.files.get(handle)).is_some_and(|handle| !handle.uncached) {
-        mount.forget_lost_pages(header.node.inode());
-        Box::pin(mount.drop_outdated_pages(header.node.inode(), ALL, None)).await;
+    if writer.and_then(|handle| mount.files.open.get(handle)).is_some_and(|handle| !handle.uncached) {
+        mount.losses.forget_lost_pages(header.node.inode());
+        Box::pin(mount.pages.drop_outdated_pages(header.node.inode(), ALL, None)).await;
     }
     if error.code == ErrorCode::Stale {
         mount.cache.dentries.contest(header.node);
@@ -243,24 +244,26 @@ async fn reply(
     signal: Option<&Signal>,
 ) -> Result<Reply, Failure> {
     use Operation::*;
+    let MountState { ops, losses, locking, .. } = &**mount;
     let inode = node.inode();
     let missing =
-        |handle| Failure::Errno(if mount.gone_files.get(handle).is_some() { libc::EIO } else { libc::EBADF });
-    let find = |handle| mount.files.get(handle).ok_or_else(|| missing(handle));
-    let file = |handle| find(handle).inspect(|handle| mount.confirm_open(handle));
+        |handle| Failure::Errno(if mount.files.gone.get(handle).is_some() { libc::EIO } else { libc::EBADF });
+    let find = |handle| mount.files.open.get(handle).ok_or_else(|| missing(handle));
+    let file = |handle| find(handle).inspect(|handle| mount.cache.confirm_open(handle));
     let usable = |handle| -> Result<_, Failure> {
         let handle = file(handle)?;
         handle.check_usable()?;
         Ok(handle)
     };
-    let directory = |handle| mount.directories.open.get(handle).ok_or(Failure::Errno(libc::EBADF));
-    let removed =
-        |change| move |error| mount.attr_of_removed(node, change, error).map(|stat| (stat, Duration::ZERO));
-    let is_removed = |error: &Error| mount.is_removed(node, error);
+    let directory = |handle| ops.directories.open.get(handle).ok_or(Failure::Errno(libc::EBADF));
+    let removed = |change| {
+        move |error| mount.replies.attr_of_removed(node, change, error).map(|stat| (stat, Duration::ZERO))
+    };
+    let is_removed = |error: &Error| mount.replies.is_removed(node, error);
     let done = |()| Reply::Empty;
     match &operation {
-        Unlink { name } | Rmdir { name } => mount.keep_last_attr((node, name)),
-        Rename { to, new_name, flags: 0, .. } => mount.keep_last_attr((*to, new_name)),
+        Unlink { name } | Rmdir { name } => mount.cache.keep_last_attr((node, name)),
+        Rename { to, new_name, flags: 0, .. } => mount.cache.keep_last_attr((*to, new_name)),
         Lookup { .. } | GetAttr { .. } | Access { .. } | OpenDir { .. } => {
             mount.cache.directories.note_use(node, caller.pid)
         }
@@ -268,7 +271,7 @@ async fn reply(
     }
     Ok(match operation {
         Lookup { name } => {
-            let found = match mount.lookup(caller, (node, &name)).await {
+            let found = match ops.lookups.lookup(caller, (node, &name)).await {
                 Err(error) if error.code == ErrorCode::NotFound || is_removed(&error) => {
                     mount.cache.directories.displace((node, &name), None);
                     None
@@ -279,103 +282,112 @@ async fn reply(
             };
             // A file has a loss of its own, and can be replaced. The files in a directory have none.
             let is_file = found.is_some_and(|entry| entry.stat.mode & libc::S_IFMT == libc::S_IFREG);
-            let checked = mount.check_scope(inode, |scope| {
+            let checked = losses.check_scope(inode, |scope| {
                 scope.has(Item::Rights) || (!is_file && scope.has(Item::name(&name)))
             });
             // As a number, so that it never becomes `EINTR`: programs would repeat the call for ever.
             checked.map_err(|lost| Failure::Errno(errno("lookup", inode, &lost)))?;
-            if found.is_none() && mount.options.ganesha && mount.is_listing(caller, inode, &name).await {
+            if found.is_none()
+                && mount.options.ganesha
+                && ops.directories.is_listing(caller, inode, &name).await
+            {
                 return Err(Failure::Errno(libc::EAGAIN));
             }
             Reply::Entry(found.ok_or(Failure::Errno(libc::ENOENT))?)
         }
         GetAttr { handle } => {
-            let (stat, ttl) =
-                mount.getattr(caller, node, handle.is_some()).await.or_else(removed(Change::default()))?;
+            let (stat, ttl) = ops
+                .attributes
+                .getattr(caller, node, handle.is_some())
+                .await
+                .or_else(removed(Change::default()))?;
             // The kernel would end reads at an older size without asking. `fstat` names no handle.
-            match handle.and_then(|handle| mount.files.get(handle)) {
+            match handle.and_then(|handle| mount.files.open.get(handle)) {
                 Some(handle) => handle.check_usable()?,
-                None => mount.check_stat(caller, inode).await?,
+                None => losses.check_stat(caller, inode).await?,
             }
             if mount.options.ganesha && handle.is_none() {
-                Reply::Attr(Box::pin(mount.with_acl_in_mode(caller, inode, stat)).await?, ttl)
+                Reply::Attr(Box::pin(ops.ganesha.with_acl_in_mode(caller, inode, stat)).await?, ttl)
             } else {
                 Reply::Attr(stat, ttl)
             }
         }
         SetAttr { handle, change } => {
-            let handle = handle.and_then(|handle| mount.files.get(handle));
+            let handle = handle.and_then(|handle| mount.files.open.get(handle));
             let ended = match (&handle, change.size) {
-                (Some(handle), Some(0)) => mount.check_reset(handle)?,
+                (Some(handle), Some(0)) => losses.check_reset(handle)?,
                 (Some(handle), _) => handle.check_usable().map(|()| None)?,
-                (None, Some(0)) => mount.check_loss(inode, Call::Reset).await?,
-                (None, Some(_)) => mount.check_loss(inode, Call::Open).await?,
-                (None, None) => mount.check_loss(inode, Call::Access).await?,
+                (None, Some(0)) => losses.check_loss(inode, Call::Reset).await?,
+                (None, Some(_)) => losses.check_loss(inode, Call::Open).await?,
+                (None, None) => losses.check_loss(inode, Call::Access).await?,
             };
-            let (stat, ttl) =
-                mount.setattr(caller, inode, handle.as_deref(), change).await.or_else(removed(change))?;
-            mount.end_loss(inode, ended);
+            let (stat, ttl) = ops
+                .attributes
+                .setattr(caller, inode, handle.as_deref(), change)
+                .await
+                .or_else(removed(change))?;
+            losses.end_loss(inode, ended);
             Reply::Attr(stat, ttl)
         }
-        ReadLink => Reply::Data(mount.readlink(inode).await?),
-        Symlink { name, target } => Reply::Entry(mount.symlink(caller, (node, &name), target).await?),
-        Mknod { mode, rdev, name } => Reply::Entry(mount.mknod(caller, (node, &name), mode, rdev).await?),
-        Mkdir { mode, name } => Reply::Entry(mount.mkdir(caller, (node, &name), mode).await?),
-        Unlink { name } => done(mount.unlink(caller, (node, &name)).await?),
-        Rmdir { name } => done(mount.rmdir(caller, (node, &name)).await?),
+        ReadLink => Reply::Data(ops.names.readlink(inode).await?),
+        Symlink { name, target } => Reply::Entry(ops.names.symlink(caller, (node, &name), target).await?),
+        Mknod { mode, rdev, name } => Reply::Entry(ops.names.mknod(caller, (node, &name), mode, rdev).await?),
+        Mkdir { mode, name } => Reply::Entry(ops.names.mkdir(caller, (node, &name), mode).await?),
+        Unlink { name } => done(ops.names.unlink(caller, (node, &name)).await?),
+        Rmdir { name } => done(ops.names.rmdir(caller, (node, &name)).await?),
         Rename { to, flags, name, new_name } => {
-            done(mount.rename(caller, (node, &name), (to, &new_name), flags).await?)
+            done(ops.names.rename(caller, (node, &name), (to, &new_name), flags).await?)
         }
-        Link { file, name } => Reply::Entry(mount.link(caller, file, (node, &name)).await?),
-        Open { flags, unprivileged } => {
-            Reply::Opened(deliver(mount, unique, mount.open(caller, node, flags, unprivileged).await?).await?)
-        }
+        Link { file, name } => Reply::Entry(ops.names.link(caller, file, (node, &name)).await?),
+        Open { flags, unprivileged } => Reply::Opened(
+            deliver(mount, unique, ops.opens.open(caller, node, flags, unprivileged).await?).await?,
+        ),
         Create { flags, mode, unprivileged, name } => {
-            let (entry, opened) = mount.create(caller, (node, &name), mode, flags, unprivileged).await?;
+            let (entry, opened) = ops.opens.create(caller, (node, &name), mode, flags, unprivileged).await?;
             Reply::Created(entry, deliver(mount, unique, opened).await?)
         }
         Read { handle, offset, size, is_direct } => {
             let handle = usable(handle)?;
             let data = match is_direct {
-                true => mount.read_direct(&handle, offset, size as usize).await?,
-                false => mount.read_pages(node, caller.pid, &handle, offset, size as usize).await?,
+                true => ops.reads.read_direct(&handle, offset, size as usize).await?,
+                false => ops.reads.read_pages(node, caller.pid, &handle, offset, size as usize).await?,
             };
             if !is_direct {
-                mount.admit_pages(&handle, offset, &data).await?;
+                ops.reads.admit_pages(&handle, offset, &data).await?;
             }
             Reply::Data(data)
         }
         Write { handle, write, data } => {
             // The kernel writes pages back through any handle, also one whose open has not returned.
             let handle = if write.from_cache { find(handle)? } else { file(handle)? };
-            Reply::Size(mount.write(caller, &handle, write, data).await?)
+            Reply::Size(ops.writes.write(caller, &handle, write, data).await?)
         }
         Flush { handle, owner } => {
             let closed = file(handle)?;
-            mount.note_close(&closed);
-            let flushed = mount.close_descriptor(caller, &closed).await;
+            mount.cache.note_close(&closed);
+            let flushed = ops.writes.close_descriptor(caller, &closed).await;
             mount.locks.descriptor_closed(inode, handle, || Program::of(caller));
             // After the flush, so that the next holder of the lock sees the data written under it.
-            mount.unlock_process(inode, owner).await;
-            if closed.writable && !mount.is_root_leased() {
+            locking.unlock_process(inode, owner).await;
+            if closed.writable && !ops.root_path.is_root_leased() {
                 // Its writes have not asked.
-                mount.check_root().await?;
+                ops.root_path.check_root().await?;
             }
             done(flushed.and(closed.check_close())?)
         }
         Sync { handle } => {
             let synced = file(handle)?;
             synced.end_overwrites_at_sync();
-            done(mount.sync(&synced).await?)
+            done(losses.sync(&synced).await?)
         }
         Release { handle } => {
-            mount.release(handle).await;
+            ops.writes.release(handle).await;
             Reply::Empty
         }
         OpenDir { flags } => {
-            let handle = mount.opendir(caller, node, flags).await?;
+            let handle = ops.directories.opendir(caller, node, flags).await?;
             if !mount.requests.interrupts.complete(unique) {
-                mount.releasedir(handle);
+                ops.directories.releasedir(handle);
                 return Err(Failure::Errno(libc::EINTR));
             }
             Reply::Opened(Opened { handle, flags: 0 })
@@ -384,44 +396,44 @@ async fn reply(
             let mut listing = Listing::new(size, plus);
             let handle = directory(handle)?;
             handle.check_usable()?;
-            mount.readdir(node, &handle, offset, &mut listing).await?;
+            ops.directories.readdir(node, &handle, offset, &mut listing).await?;
             listing.finish()
         }
         SyncDir { handle } if inode == mount.device.root() => {
-            let stored = Box::pin(mount.sync_root()).await;
+            let stored = Box::pin(losses.sync_root()).await;
             let synced = stored.and(directory(handle)?.sync().await);
-            done(synced.and(mount.check_revoked_names(inode)).and(mount.check_unblocked(caller))?)
+            done(synced.and(losses.check_revoked_names(inode)).and(losses.check_unblocked(caller))?)
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
-        SyncDir { handle } => done(directory(handle)?.sync().await.and(mount.check_revoked_names(inode))?),
+        SyncDir { handle } => done(directory(handle)?.sync().await.and(losses.check_revoked_names(inode))?),
         ReleaseDir { handle } => {
-            mount.releasedir(handle);
+            ops.directories.releasedir(handle);
             Reply::Empty
         }
-        SyncFs => done(Box::pin(mount.sync_all()).await.and(mount.check_unblocked(caller))?),
-        StatFs => Reply::Space(mount.statfs(inode).await?),
+        SyncFs => done(Box::pin(losses.sync_all()).await.and(losses.check_unblocked(caller))?),
+        StatFs => Reply::Space(space::statfs(&mount.cluster, &mount.device, inode).await?),
         SetXattr { name, value, .. } if name == ACCEPT_LOSS => match value.is_empty() {
-            true => done(mount.accept_loss(caller, inode).await?),
-            false => done(Box::pin(mount.accept_loss_at(caller, (node, &value))).await?),
+            true => done(ops.xattrs.accept_loss(caller, inode).await?),
+            false => done(Box::pin(ops.xattrs.accept_loss_at(caller, (node, &value))).await?),
         },
         SetXattr { name, .. } if name == ACCEPT_LOSS_AS_ANYBODY => {
-            done(Box::pin(mount.accept_loss_as_anybody(caller, inode)).await?)
+            done(Box::pin(losses.accept_loss_as_anybody(caller, inode)).await?)
         }
         SetXattr { flags, drops_setgid, name, value } => {
-            done(mount.setxattr(caller, inode, name, value, flags, drops_setgid).await?)
+            done(ops.xattrs.setxattr(caller, inode, name, value, flags, drops_setgid).await?)
         }
-        GetXattr { size, name } => match mount.getxattr(caller, inode, name).await {
+        GetXattr { size, name } => match ops.xattrs.getxattr(caller, inode, name).await {
             Err(error) if is_removed(&error) => return Err(Failure::Errno(libc::ENODATA)),
             found => value(found?, size)?,
         },
-        ListXattr { size } => match mount.listxattr(caller, inode).await {
+        ListXattr { size } => match ops.xattrs.listxattr(caller, inode).await {
             Err(error) if is_removed(&error) => value(Bytes::new(), size)?,
             found => value(found?, size)?,
         },
-        RemoveXattr { name } => done(mount.removexattr(caller, inode, name).await?),
-        Access { mask } => done(mount.require(caller, inode, mask).await?),
+        RemoveXattr { name } => done(ops.xattrs.removexattr(caller, inode, name).await?),
+        Access { mask } => done(ops.rights.require(caller, inode, mask).await?),
         GetLock(lock) => {
-            let held = mount.getlk(lock_request(caller, inode, lock)?).await?;
+            let held = locking.getlk(lock_request(caller, inode, lock)?).await?;
             let free = Reply::Lock { start: lock.start, end: lock.end, kind: libc::F_UNLCK, pid: 0 };
             held.map_or(free, |held| {
                 let kind =
@@ -433,20 +445,20 @@ async fn reply(
             let signal = signal.ok_or(Failure::Errno(libc::EINVAL))?;
             // Boxed, so that other requests need less memory.
             let is_granted =
-                Box::pin(mount.setlk(lock_request(caller, inode, lock)?, caller.pid, wait, signal)).await?;
+                Box::pin(locking.setlk(lock_request(caller, inode, lock)?, caller.pid, wait, signal)).await?;
             is_granted.then_some(Reply::Empty).ok_or(Failure::Errno(libc::EAGAIN))?
         }
         Fallocate { handle, offset, length, mode } => {
-            done(mount.fallocate(caller, &*usable(handle)?, offset, length, mode).await?)
+            done(ops.ranges.fallocate(caller, &*usable(handle)?, offset, length, mode).await?)
         }
         Seek { handle, offset, whence } => {
             let offset = u64::try_from(offset).map_err(|_| Failure::Errno(libc::ENXIO))?;
-            let found = mount.lseek(&*usable(handle)?, offset, whence).await?;
+            let found = space::lseek(&mount.cluster, &mount.pages, &*usable(handle)?, offset, whence).await?;
             Reply::Offset(found.ok_or(Failure::Errno(libc::ENXIO))?)
         }
         CopyRange { from, to, length } => {
             let (source, target) = (usable(from.0)?, usable(to.0)?);
-            Reply::Size(mount.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await?)
+            Reply::Size(ops.ranges.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await?)
         }
         Destroy => Reply::Empty,
         Unsupported(errno) => return Err(Failure::Errno(errno)),
@@ -459,7 +471,7 @@ async fn deliver(mount: &Arc<MountState>, unique: u64, opened: Opened) -> Result
     if mount.requests.interrupts.complete(unique) {
         return Ok(opened);
     }
-    mount.release(opened.handle).await;
+    mount.ops.writes.release(opened.handle).await;
     Err(Failure::Errno(libc::EINTR))
 }
 

@@ -2,18 +2,16 @@
 //! committed. Meanwhile, further requests wait in the kernel.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_host::sd_notify::Stored;
 use cairn_proto::{ErrorCode, Result};
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::KEPT_FILES;
+use crate::callers::activity::Phase;
 use crate::kernel_cache::ALL;
 use crate::ledger::Ledger;
 use crate::ledger::entries::{DIRECTORY, DirectoryEntry, LEFT, LeftEntry};
@@ -24,67 +22,6 @@ use crate::mount::state::MountState;
 /// mount then serves again for a moment, and waits twice as long the next time.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(50);
-/// Interval between two looks at the requests that have begun.
-const CHECK_INTERVAL: Duration = Duration::from_millis(1);
-
-/// How far a process is that ends without a successor.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Phase {
-    #[default]
-    Serving,
-    /// Requests fail, except the write-back of pages.
-    TakingPages,
-    /// That write-back is over, too.
-    Ended,
-}
-
-/// The work that has to end before the process may.
-#[derive(Default)]
-pub(crate) struct Activity {
-    /// Number of requests that have begun and are not answered: those that do not wait for a lock, and those that do.
-    requests: [AtomicUsize; 2],
-    phase: Mutex<Phase>,
-    /// The process may be killed without a successor, so replies wait until delegated changes are applied.
-    pub writes_through: AtomicBool,
-    /// A request has come that no predecessor had read.
-    pub has_new_requests: AtomicBool,
-    /// The requests for locks that the successor is to answer. `None`: the process is not leaving.
-    passed_on: Mutex<Option<Vec<Bytes>>>,
-    /// Held for reading during a notification in which the kernel may wait for requests.
-    pub notifying: Arc<RwLock<()>>,
-    /// Held for reading while the mount syncs a file of its own, which needs requests to be read.
-    pub syncing: RwLock<()>,
-}
-
-impl Activity {
-    /// Returns the count of the unanswered requests of one kind.
-    pub(crate) fn requests(&self, waits_for_lock: bool) -> &AtomicUsize {
-        &self.requests[usize::from(waits_for_lock)]
-    }
-
-    /// Keeps a request for the successor. False: the process stays after all.
-    pub(crate) fn pass_on(&self, message: &Bytes) -> bool {
-        self.passed_on.lock().as_mut().map(|passed| passed.push(message.clone())).is_some()
-    }
-
-    /// Has further requests refused, and waits for those that may change something.
-    async fn end(&self) {
-        if !self.has_ended() {
-            *self.phase.lock() = Phase::TakingPages;
-        }
-        self.until_answered(false).await;
-    }
-
-    pub(crate) fn has_ended(&self) -> bool {
-        *self.phase.lock() != Phase::Serving
-    }
-
-    async fn until_answered(&self, waits_for_lock: bool) {
-        while self.requests(waits_for_lock).load(Ordering::SeqCst) > 0 {
-            sleep(CHECK_INTERVAL).await;
-        }
-    }
-}
 
 /// A mount that is ready for a successor: the process is to end or be replaced now. If this is dropped, it serves again.
 pub struct Leaving {
@@ -131,7 +68,7 @@ impl MountState {
     pub(crate) async fn refuse_requests(&self) {
         self.activity.end().await;
         for inode in self.cache.mappable() {
-            if let Err(error) = self.invalidate_pages(inode, ALL).await {
+            if let Err(error) = self.pages.invalidate_pages(inode, ALL).await {
                 self.cluster.add_loss(inode, error.into());
             }
             // No `close` can report it any more.
@@ -163,7 +100,7 @@ impl MountState {
         while Instant::now() < deadline {
             // While programs still go on, so that they wait only for what they write meanwhile.
             self.commit_or_lose().await?;
-            self.report_atimes().await;
+            self.attrs.report_atimes().await;
             if let Some(leaving) = self.try_to_leave(wait).await? {
                 return Ok(leaving);
             }
@@ -199,11 +136,11 @@ impl MountState {
             Arc::clone(&self.activity.notifying).write_owned().await
         };
         leaving.notifying = timeout(wait, quiet).await.ok();
-        if leaving.notifying.is_none() || self.has_expired_pages() || !self.cluster.is_flushed() {
+        if leaving.notifying.is_none() || self.pages.has_expired_pages() || !self.cluster.is_flushed() {
             return Ok(None);
         }
         // For a successor of version 0.2.0.
-        for handle in &self.files.all() {
+        for handle in &self.files.open.all() {
             let code = handle.lost_writes().map(|error| error.code);
             handle.entry.update(|entry| {
                 (entry.has_lost_writes, entry.is_over_quota) =

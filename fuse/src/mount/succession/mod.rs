@@ -1,9 +1,9 @@
 //! A mount that outlives its process (`docs/internals/decisions/0041-successors.md`).
 //!
-//! The kernel's mount lasts while any process has its device open. What only the mount's process knows is in its [`ledger`],
+//! The kernel's mount lasts while any process has its device open. What only the mount's process knows is in its [ledger](crate::ledger),
 //! a file in memory that is always current. A *successor* that gets both files goes on serving ([`resume`]). So a crash and
 //! a restart take the same way; before a restart, the process commits everything and answers what it has begun ([`leave`]).
-//! After a crash, the successor first replays what was acknowledged and not stored ([`replay_memory`]).
+//! After a crash, the successor first replays what was acknowledged and not stored ([`crate::ledger::replay_memory`]).
 
 pub(crate) mod leave;
 pub(crate) mod resume;

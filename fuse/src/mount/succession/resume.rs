@@ -341,7 +341,8 @@ impl Inheritance {
         mount.restore_files(&self.files, files);
         *mount.bound_files.lock() = bound_files;
         for (key, entry) in self.directories {
-            mount.directories.open.insert_as(key[1], mount.directory_handle(key[1], entry));
+            let directories = &mount.ops.directories;
+            directories.open.insert_as(key[1], directories.directory_handle(key[1], entry));
         }
         mount
             .cache
@@ -354,10 +355,10 @@ impl Inheritance {
                 continue;
             }
             held.session = if inherited.contains(&held.session) { session } else { held.session };
-            held.handles.retain(|number| mount.files.get(*number).is_some());
+            held.handles.retain(|number| mount.files.open.get(*number).is_some());
             let lockers = held.ranges.iter().filter(|range| range.pid != 0);
             let mut programs: Vec<Program> = lockers.map(|range| Program::Process(range.pid)).collect();
-            for handle in held.handles.iter().filter_map(|&number| mount.files.get(number)) {
+            for handle in held.handles.iter().filter_map(|&number| mount.files.open.get(number)) {
                 programs.push(handle.opener);
                 *handle.locked_in.lock() = Some(held.session);
             }
@@ -366,20 +367,20 @@ impl Inheritance {
             mount.locks.add_programs(owner, programs);
         }
         let expired: Vec<u64> = self.sessions.into_iter().filter(|old| !inherited.contains(old)).collect();
-        expired.iter().for_each(|&old| drop(mount.session_lost(old)));
+        expired.iter().for_each(|&old| drop(mount.locking.session_lost(old)));
         // A successor's session counts only if it had inherited the one of the pages, which is then missing as well.
         if expired.iter().any(|old| !self.of_successors.contains(old)) {
             for inode in mount.cache.mappable() {
                 mount.cache.tell(inode, Event::InheritedSessionExpired);
             }
-            mount.discard_expired_pages();
+            mount.pages.discard_expired_pages();
         }
         if mount.cluster.session_id() != Some(session) {
-            mount.session_lost(session);
+            mount.locking.session_lost(session);
         }
         for owner in released {
-            let mount = mount.clone();
-            cairn_host::spawn(async move { mount.unlock_all(owner).await });
+            let locking = mount.locking.clone();
+            cairn_host::spawn(async move { locking.unlock_all(owner).await });
         }
         mount.ledger.remove([entries::LEFT, 0, 0]);
         let waiting: Vec<Bytes> = self.left.map(|left| left.waiting).unwrap_or_default();
@@ -390,11 +391,11 @@ impl Inheritance {
 impl MountState {
     /// Closes what a predecessor has opened for a request that is repeated: the kernel has not got that handle.
     pub(crate) async fn release_undelivered(self: &Arc<MountState>, request: u64) {
-        if let Some(number) = self.files.find(|handle| handle.entry.get().request == request) {
-            self.release(number).await;
+        if let Some(number) = self.files.open.find(|handle| handle.entry.get().request == request) {
+            self.ops.writes.release(number).await;
         }
-        if let Some(number) = self.directories.open.find(|handle| handle.entry.get().request == request) {
-            self.releasedir(number);
+        if let Some(number) = self.ops.directories.open.find(|handle| handle.entry.get().request == request) {
+            self.ops.directories.releasedir(number);
         }
     }
 
@@ -402,7 +403,7 @@ impl MountState {
     fn restore_files(&self, entries: &[(Key, FileEntry)], mut opened: BTreeMap<u64, Handle>) {
         for &(key, entry) in entries {
             let Some(file) = opened.remove(&key[1]) else {
-                self.gone_files.insert_as(key[1], Recorded::new(&self.ledger, key, entry));
+                self.files.gone.insert_as(key[1], Recorded::new(&self.ledger, key, entry));
                 continue;
             };
             // Not the cluster's size, which others may have raised. Nor zero: the byte that raises a size must not be stored over
@@ -411,7 +412,7 @@ impl MountState {
             if entry.has_lost_names {
                 file.inherit_lost_changes();
             }
-            let handle = self.file_handle(key[1], file, entry);
+            let handle = self.ops.opens.file_handle(key[1], file, entry);
             handle.uses_pages.fetch_or(handle.readable, Ordering::AcqRel);
             if let Some(error) = handle.lost_writes() {
                 // For the unmount, unless a descriptor reports it.
@@ -421,11 +422,11 @@ impl MountState {
                 // The ledger does not say which pages were refused.
                 self.cache.tell(handle.file.inode(), Event::WriteBackRefused(ALL));
             }
-            self.note_close(&handle);
-            self.files.insert_as(key[1], handle);
+            self.cache.note_close(&handle);
+            self.files.open.insert_as(key[1], handle);
         }
-        self.files.all().iter().for_each(|handle| self.inherit_pages(handle));
-        self.inherit_overwrites();
+        self.files.open.all().iter().for_each(|handle| self.inherit_pages(handle));
+        self.files.inherit_overwrites();
     }
 
     /// Keeps the pages from the time of a predecessor, if the file is as that has recorded it.
@@ -439,7 +440,7 @@ impl MountState {
         }
         if (pages.version, pages.mtime_ns) == (attr.version, attr.mtime_ns) {
             self.cache.tell(attr.inode, Event::PagesInherited(&attr));
-            self.cache.tell(attr.inode, Event::AttrForced(&self.kernel_attr(&attr)));
+            self.cache.tell(attr.inode, Event::AttrForced(&self.attrs.kernel_attr(&attr)));
         }
     }
 }

@@ -26,7 +26,7 @@ impl MountState {
 
     /// Drops ended sessions, and records the kernel's sizes of files and the losses that are still to be reported.
     pub(crate) fn update_ledger(&self) {
-        for handle in self.files.all() {
+        for handle in self.files.open.all() {
             handle.record_overwriter();
             let kernel_size = self.cache.get(handle.file.inode(), |it| it.size.least);
             handle.entry.update(|entry| {
@@ -35,7 +35,7 @@ impl MountState {
                 entry.pages = self.pages_entry(&handle);
             });
         }
-        for handle in self.directories.open.all() {
+        for handle in self.ops.directories.open.all() {
             handle.entry.update(|entry| entry.has_lost_names = handle.names.has_lost_changes());
         }
         self.ledger.put([LOST_NAMES, 0, 0], &self.cluster.has_unreported_lost_changes());
@@ -51,7 +51,7 @@ impl MountState {
         if let Some(session) = self.cluster.session_id() {
             let mut entry = SessionsEntry::default();
             // An expired session tells a successor that the kernel's pages must not be written.
-            if self.has_expired_pages() {
+            if self.pages.has_expired_pages() {
                 let recorded = self.ledger.all::<SessionsEntry>(SESSIONS).unwrap_or_default();
                 entry.sessions.extend(recorded.into_iter().flat_map(|(_, entry)| entry.sessions));
                 entry.sessions.retain(|old| *old != session);
@@ -66,9 +66,9 @@ impl MountState {
         // First, so that the checks cover this version.
         let attr = handle.can_change_pages().then(|| handle.file.attr())?;
         let inode = attr.inode;
-        let stat = self.kernel_attr(&attr);
+        let stat = self.attrs.kernel_attr(&attr);
         let are_current = self.cache.get(inode, Inode::keeps_pages)
-            && !self.has_changed_pages(inode)
+            && !self.pages.has_changed_pages(inode)
             && self.cache.get(inode, |it| it.can_ignore(&stat));
         are_current.then_some(PagesEntry {
             version: attr.version,

@@ -16,20 +16,50 @@
 //! `ENOENT` for the end of the directory, so one concurrent removal would silently hide the other entries. Hence that
 //! lookup fails with `EAGAIN`, for which the client repeats its request.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use cairn_engine::Cluster;
 use cairn_proto::acl::{ACCESS, Acl, DEFAULT};
 use cairn_proto::{ErrorCode, Result};
 
-use crate::callers::credentials::{Caller, ROOT};
+use crate::callers::credentials::ROOT;
 use crate::device::attr::file_attr;
 use crate::device::reply::Stat;
-use crate::device::request::{Change, NewMode};
-use crate::mount::state::{MountState, node};
+use crate::device::request::{Caller, Change, NewMode};
+use crate::kernel_cache::node_refs::node;
+use crate::kernel_cache::{KernelCache, KnownAttrs};
+use crate::operations::Parts;
+use crate::operations::xattrs::Xattrs;
+use crate::options::MountOptions;
+use crate::quirks::ganesha::exclusive::ExclusiveCreates;
 use crate::quirks::ganesha::modes::{self, Modes, Parent};
 
 mod members;
 
-impl MountState {
+/// Fetches the lists from which the modes for NFS-Ganesha follow.
+pub(crate) struct GaneshaModes {
+    pub(super) exclusive_creates: ExclusiveCreates,
+
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    cache: Arc<KernelCache>,
+    attrs: Arc<KnownAttrs>,
+    xattrs: Arc<Xattrs>,
+}
+
+impl GaneshaModes {
+    pub(super) fn new(parts: &Parts, xattrs: &Arc<Xattrs>) -> GaneshaModes {
+        GaneshaModes {
+            exclusive_creates: ExclusiveCreates::default(),
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            cache: parts.cache.clone(),
+            attrs: parts.attrs.clone(),
+            xattrs: xattrs.clone(),
+        }
+    }
+
     /// Returns `stat` with a mode that permits no more than the inode's access control list.
     pub(crate) async fn with_acl_in_mode(&self, caller: Caller, inode: u64, stat: Stat) -> Result<Stat> {
         let Some(list) = self.acl(caller, inode, ACCESS).await? else { return Ok(stat) };
@@ -50,7 +80,7 @@ impl MountState {
 
         // A client sends the mode of a new file before any data.
         if let Some(directory) = created_in
-            && self.current_attr(inode).await?.size == 0
+            && self.attrs.current_attr(inode).await?.size == 0
             && let Some(parent) = self.parent_with_default(caller, directory).await?
         {
             return Ok(Some(parent.mode_of_new(requested) & (parent.default.mode_bits() | !0o777)));
@@ -58,7 +88,7 @@ impl MountState {
         self.mode_after_chmod(caller, inode, requested).await.map(Some)
     }
 
-    /// Returns the mode to store for a `chmod` by a client that has seen [`MountState::with_acl_in_mode`].
+    /// Returns the mode to store for a `chmod` by a client that has seen [`GaneshaModes::with_acl_in_mode`].
     async fn mode_after_chmod(&self, caller: Caller, inode: u64, requested: u32) -> Result<u32> {
         if self.cache.get(inode, |it| it.attributes.has_no_acl()) {
             return Ok(requested);
@@ -91,22 +121,9 @@ impl MountState {
     }
 
     async fn acl(&self, caller: Caller, inode: u64, name: &'static [u8]) -> Result<Option<Acl>> {
-        match self.getxattr(caller, inode, Bytes::from_static(name)).await {
+        match self.xattrs.getxattr(caller, inode, Bytes::from_static(name)).await {
             Err(error) if error.code == ErrorCode::NoAttribute => Ok(None),
             value => Acl::decode(&value?),
         }
-    }
-
-    /// Whether the calling thread has the directory open, with this name on the current page.
-    pub(crate) async fn is_listing(&self, caller: Caller, directory: u64, name: &[u8]) -> bool {
-        for handle in self.directories.open.all() {
-            if handle.opened == Some((caller.pid, directory)) {
-                let stream = handle.stream.lock().await;
-                if stream.entries(0).any(|(_, entry)| entry.name == name) {
-                    return true;
-                }
-            }
-        }
-        false
     }
 }

@@ -3,69 +3,33 @@
 //! SMB clients ask for a snapshot by its time, and Samba can learn that only from the name. A lookup ignores the time, so
 //! it needs no list of the snapshots.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
-use cairn_proto::Result;
-use cairn_proto::fs::Listing;
 use cairn_proto::snapshot::parts;
 use jiff::Timestamp;
 
-use crate::callers::credentials::ROOT;
-use crate::kernel_cache::dentries::Name;
-use crate::mount::state::{MountState, node};
+use crate::options::MountOptions;
 
 /// Samba's `shadow:format` must be the same.
 const SUFFIX_FORMAT: &str = "_UTC-%Y%m%d-%H%M%S";
 /// A suffix, with 0 for each digit.
 const SUFFIX_PATTERN: &[u8] = b"_UTC-00000000-000000";
 
-impl MountState {
-    /// Returns the name that the cluster has for one of the kernel.
-    pub(crate) fn stored_name<'a>(&self, (parent, name): Name<'a>) -> Name<'a> {
-        match self.directory_with_times(parent.inode()) {
-            Some(_) => (parent, without_time(name)),
-            None => (parent, name),
-        }
-    }
-
-    /// Lists the entries after a name. That name and the listed ones are as the kernel sees them.
-    pub(crate) async fn list_shown(&self, inode: u64, mut after: Bytes, limit: u32) -> Result<Listing> {
-        let Some(directory) = self.directory_with_times(inode) else {
-            return self.cluster.list_ahead(inode, after, limit).await;
-        };
-        let stored_length = without_time(&after).len();
-        after.truncate(stored_length);
-        let mut page = self.cluster.list_ahead(inode, after, limit).await?;
-
-        // A snapshot that was removed or renamed between the two queries gets no time, so Samba skips it.
-        let snapshots = Box::pin(self.cluster.snapshots(&ROOT, Some(node(directory)))).await?;
-        let times: HashMap<&[u8], i64> = snapshots.iter().map(|it| (&it.name[..], it.time_ns)).collect();
-        for entry in &mut page.entries {
-            if let Some(&time_ns) = times.get(&entry.name[..]) {
-                entry.name = with_time(&entry.name, time_ns);
-            }
-        }
-        Ok(page)
-    }
-
-    /// Returns the directory whose `.snapshot` is `inode`, if the option is set.
-    fn directory_with_times(&self, inode: u64) -> Option<u64> {
-        match parts(inode) {
-            Some((0, directory)) if self.options.snapshot_times => Some(directory),
-            _ => None,
-        }
+/// Returns the directory whose `.snapshot` is `inode`, if the option is set.
+pub(crate) fn directory_with_times(options: &MountOptions, inode: u64) -> Option<u64> {
+    match parts(inode) {
+        Some((0, directory)) if options.snapshot_times => Some(directory),
+        _ => None,
     }
 }
 
-fn with_time(name: &[u8], time_ns: i64) -> Bytes {
+pub(crate) fn with_time(name: &[u8], time_ns: i64) -> Bytes {
     // Every number of nanoseconds is in the range of a timestamp.
     let time = Timestamp::from_second(time_ns.div_euclid(1_000_000_000)).unwrap_or_default();
     let suffix = time.strftime(SUFFIX_FORMAT).to_string();
     Bytes::from([name, suffix.as_bytes()].concat())
 }
 
-fn without_time(name: &[u8]) -> &[u8] {
+pub(crate) fn without_time(name: &[u8]) -> &[u8] {
     let (stored, suffix) = name.split_at(name.len().saturating_sub(SUFFIX_PATTERN.len()));
     let pattern = suffix.iter().map(|&byte| if byte.is_ascii_digit() { b'0' } else { byte });
     let has_time = pattern.eq(SUFFIX_PATTERN.iter().copied());
