@@ -21,8 +21,8 @@ mod model;
 pub(crate) mod node_refs;
 mod notifications;
 mod own_calls;
+mod replies;
 mod shell;
-mod ttl;
 
 pub(crate) use known_attrs::KnownAttrs;
 pub(crate) use model::Inode;
@@ -30,5 +30,5 @@ pub(crate) use model::events::{Decision, Event, Keep};
 pub(crate) use model::pages::ALL;
 pub(crate) use notifications::PageCache;
 pub(crate) use own_calls::RootLock;
+pub(crate) use replies::Replies;
 pub(crate) use shell::{KernelCache, Pending};
-pub(crate) use ttl::Replies;

@@ -12,7 +12,7 @@ use super::directories::Directories;
 use super::model::events::Effect;
 use super::model::table::Table;
 use super::own_calls::OwnCalls;
-use super::ttl::Ttl;
+use super::replies::Ttl;
 use super::{Decision, Event, Inode};
 use crate::device::reply::{Reply, Stat};
 use crate::device::{Device, Node};
