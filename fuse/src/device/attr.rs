@@ -82,11 +82,6 @@ pub(crate) fn without_privileges(mode: u32, is_member: impl FnOnce() -> bool) ->
     (left != mode).then_some(left)
 }
 
-/// Whether a file has a size and, as far as the cluster knows, no data.
-pub(crate) fn is_all_hole(attr: &Attr) -> bool {
-    attr.size > 0 && attr.allocated == 0 && attr.kind() == FileKind::File
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

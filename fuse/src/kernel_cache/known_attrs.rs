@@ -10,12 +10,13 @@ use cairn_proto::snapshot::is_inside;
 use parking_lot::Mutex;
 
 use crate::callers::credentials::ROOT;
-use crate::device::attr::{file_attr, is_all_hole};
+use crate::device::attr::file_attr;
 use crate::device::reply::Stat;
 use crate::kernel_cache::atime::{AtimeTracker, updates_atime_now};
 use crate::kernel_cache::node_refs::node;
 use crate::kernel_cache::{Event, KernelCache};
 use crate::options::MountOptions;
+use crate::quirks::tar;
 
 /// Fetches attributes, and adds what the cluster does not know yet.
 pub(crate) struct KnownAttrs {
@@ -70,9 +71,7 @@ impl KnownAttrs {
     /// Returns attributes in the form that the kernel gets.
     pub(crate) fn kernel_attr(&self, attr: &Attr) -> Stat {
         let mut shown = self.options.attr_override.apply(file_attr(attr));
-        if is_all_hole(attr) && self.cluster.opened(attr.inode).is_some() {
-            // Programs may have written through mappings, and `tar` looks for no data in a file
-            // without blocks.
+        if tar::needs_block(attr, || self.cluster.opened(attr.inode).is_some()) {
             shown.blocks = 1;
         }
         shown

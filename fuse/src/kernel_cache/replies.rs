@@ -22,6 +22,7 @@ use crate::handles::open_files::OpenFiles;
 use crate::kernel_cache::last_paths::LastPaths;
 use crate::kernel_cache::{KernelCache, KnownAttrs, PageCache};
 use crate::options::MountOptions;
+use crate::quirks::ganesha::modes;
 
 /// Longest `attr_ttl` and `entry_ttl` that only limit a loan. Who asks for more accepts that the kernel's copy is old.
 const MAX_EXACT_TTL: Duration = Duration::from_secs(1);
@@ -93,7 +94,7 @@ impl Replies {
         let is_damaged =
             [attr.inode, UNKNOWN_FILES].iter().any(|&inode| self.cluster.loss_of(inode).is_some());
         // Only the reply to `stat` has the mode that follows the list.
-        let has_other_mode = self.options.ganesha && attr.acl;
+        let has_other_mode = modes::may_be_narrowed(&self.options, attr);
         if has_alias || is_damaged || has_other_mode || self.pages.has_changed_pages(attr.inode) {
             Duration::ZERO
         } else {

@@ -1,28 +1,20 @@
-//! Admits the programs of only one mount at a time to an SQLite database in WAL mode.
-//!
-//! Its processes map the index `NAME-shm`, and change one page of it under different locks. Two mounts would write that page
-//! back over each other, which corrupts the database. Each process holds a shared lock on one byte of the index while it
-//! uses it, and retries if that lock is refused. So that lock is shared within a mount, and exclusive between mounts.
+//! Takes the lock on an SQLite [WAL index](crate::quirks::sqlite::wal_index), which is exclusive between mounts.
 
 use std::sync::Arc;
 
 use cairn_proto::Result;
-use cairn_proto::fs::{LockMode, LockRange};
+use cairn_proto::fs::LockMode;
 
 use super::LockRequest;
 use crate::callers::interrupts::Signal;
 use crate::locks::Locking;
-
-/// The locked byte, which SQLite calls the "dead man switch".
-const IN_USE_BYTE: u64 = 128;
+use crate::quirks::sqlite::wal_index::{is_users_lock, may_be_index};
 
 impl Locking {
     /// Whether a request may add a user to a WAL index. The first user downgrades an exclusive lock, and so is alone.
     pub(super) fn joins_wal_index(&self, request: &LockRequest) -> bool {
-        let LockRange { start, end, .. } = request.range;
-        (start, end, request.range.mode()) == (IN_USE_BYTE, IN_USE_BYTE, LockMode::Shared)
-            // The name is unknown if the mount has restarted since the open.
-            && self.last_paths.name_of(request.owner.inode).is_none_or(|name| name.ends_with(b"-shm"))
+        is_users_lock(&request.range)
+            && may_be_index(self.last_paths.name_of(request.owner.inode).as_deref())
             && self.locks.exclusive_within(request.owner, &request.range).is_empty()
     }
 

@@ -23,6 +23,7 @@ use crate::operations::Parts;
 use crate::operations::ganesha::GaneshaModes;
 use crate::operations::rights::Rights;
 use crate::options::MountOptions;
+use crate::quirks::truncate;
 
 /// Time after which the kernel has usually applied a reply.
 const APPLY_DELAY: Duration = Duration::from_millis(50);
@@ -177,8 +178,7 @@ impl Attributes {
         if let Some(handle) = handle {
             self.locking.check_locks(handle).await?;
             is_needed &= !self.undoes_failed_write(handle, change).await?;
-            // truncate(1) opens with `O_NONBLOCK`. It writes nothing, and has to work on full disks.
-            if is_needed && change.size == Some(0) && handle.entry.get().flags & libc::O_NONBLOCK == 0 {
+            if is_needed && change.size == Some(0) && truncate::expects_rewrite(handle.entry.get().flags) {
                 handle.file.prepare_truncation().await?;
             }
         }

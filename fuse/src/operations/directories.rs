@@ -28,6 +28,8 @@ use crate::operations::Parts;
 use crate::operations::lookup::Lookups;
 use crate::operations::rights::Rights;
 use crate::options::MountOptions;
+use crate::quirks::ganesha::errors::MissedLookup;
+use crate::quirks::samba::names;
 use crate::quirks::samba::snapshot_times::{directory_with_times, with_time, without_time};
 
 /// Entries requested at a time: more than one reply holds, and little memory for a thousand open directories.
@@ -208,14 +210,10 @@ impl Directories {
         }
     }
 
-    /// Whether an entry is left out because Samba cannot convert its name. With the module `catia`, Samba 4.17 takes such a name
-    /// for the end of the directory, and its client would miss all further entries without an error. U+FFFF lies beyond the end
-    /// of that module's table, and ends the client's connection.
+    /// Whether an entry is [left out for Samba](names). Logs the first one.
     fn hides_from_samba(&self, directory: u64, entry: &DirectoryEntry) -> bool {
         static WARNING: Once = Once::new();
-        let is_for_samba = self.options.snapshot_times && self.options.is_for_file_server();
-        let is_convertible = || std::str::from_utf8(&entry.name).is_ok_and(|name| !name.contains('\u{ffff}'));
-        let is_hidden = is_for_samba && !is_convertible();
+        let is_hidden = names::is_hidden(&self.options, &entry.name);
 
         if is_hidden {
             WARNING.call_once(|| {
@@ -266,10 +264,11 @@ impl Directories {
 
     /// Whether the calling thread has the directory open, with this name on the current page.
     pub(crate) async fn is_listing(&self, caller: Caller, directory: u64, name: &[u8]) -> bool {
+        let lookup = MissedLookup { thread: caller.pid, directory, name };
         for handle in self.open.all() {
-            if handle.opened == Some((caller.pid, directory)) {
+            if handle.opened.is_some_and(|(opener, listed)| lookup.is_by_reader(opener, listed)) {
                 let stream = handle.stream.lock().await;
-                if stream.entries(0).any(|(_, entry)| entry.name == name) {
+                if lookup.is_on_page(stream.entries(0).map(|(_, entry)| &entry.name[..])) {
                     return true;
                 }
             }

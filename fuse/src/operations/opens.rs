@@ -12,7 +12,6 @@ use cairn_proto::{ErrorCode, Result};
 
 use crate::callers::programs::Program;
 use crate::device::Node;
-use crate::device::attr::is_all_hole;
 use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT_WRITES};
 use crate::device::request::{Caller, NewMode};
 use crate::handles::open_files::OpenFiles;
@@ -29,6 +28,8 @@ use crate::operations::ganesha::GaneshaModes;
 use crate::operations::lookup::Lookups;
 use crate::operations::rights::Rights;
 use crate::options::{Atime, MountOptions};
+use crate::quirks::ganesha::errors::may_open_for_stat;
+use crate::quirks::tar::is_all_hole;
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
 const MAX_CREATE_ATTEMPTS: usize = 8;
@@ -201,7 +202,7 @@ impl Opens {
         }
         // After the descriptor exists, which notices later losses itself.
         let ended = match self.losses.check_loss(inode, wanted.call()).await {
-            Err(_) if self.options.ganesha && !wanted.writable && !wanted.truncate => {
+            Err(_) if may_open_for_stat(&self.options, flags) => {
                 return Ok(self.opened_for_stat(caller, file, flags));
             }
             checked => checked?,

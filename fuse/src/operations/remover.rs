@@ -5,7 +5,6 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::LazyLock;
 
 use cairn_proto::checksum::crc32c;
-use cairn_proto::fs::LockRange;
 
 use super::entries::Names;
 use crate::callers::credentials::ROOT;
@@ -14,14 +13,10 @@ use crate::device::request::Caller;
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::node_refs::child;
 use crate::options::MountOptions;
+use crate::quirks::sqlite::journal;
 
 /// The remover of a process that is not known, or is a file server.
 const UNKNOWN: u64 = 0;
-
-/// The ends of the names of the files that SQLite keeps beside a database.
-const JOURNAL_SUFFIXES: [&[u8]; 3] = [b"-journal", b"-wal", b"-shm"];
-/// The bytes of a database at which the lock of a writer begins: SQLite's "pending" and "reserved" bytes.
-const WRITER_LOCK_STARTS: [u64; 2] = [0x4000_0000, 0x4000_0001];
 
 /// Returns the `remover` of a request. It outlasts a handover of the mount to another process.
 pub(crate) fn of(caller: Caller, options: &MountOptions) -> u64 {
@@ -40,14 +35,13 @@ fn pid_space() -> u32 {
 }
 
 impl Names {
-    /// Whether the writer of a SQLite database removes that database's journal. If it came back with its tree, it would undo what was
-    /// committed. A wrong guess costs no data: the trash keeps the file as a new one.
+    /// Whether the writer of a SQLite database removes that database's [`journal`].
     pub(super) async fn ends_transaction(&self, caller: Caller, (directory, name): Name<'_>) -> bool {
-        let Some(database) = JOURNAL_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(*suffix)) else {
+        let Some(database) = journal::database_of(name) else {
             return false;
         };
-        let is_writers = |range: &LockRange| WRITER_LOCK_STARTS.contains(&range.start);
-        let written = self.locks.exclusively_locked(Program::of(caller), is_writers);
+
+        let written = self.locks.exclusively_locked(Program::of(caller), journal::is_writers_lock);
         if written.is_empty() {
             return false;
         }

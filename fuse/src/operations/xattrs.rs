@@ -24,7 +24,7 @@ use crate::losses::{HAS_LOSSES, Losses};
 use crate::operations::Parts;
 use crate::operations::rights::Rights;
 use crate::options::MountOptions;
-use crate::quirks::samba::streams::{RemovedStreams, STREAM_PREFIXES, Stream};
+use crate::quirks::samba::streams::{RemovedStreams, Stream, is_stream};
 
 /// Not supported: a change of content must remove capabilities, and the mount does not see every change.
 const CAPABILITY: &[u8] = b"security.capability";
@@ -235,7 +235,7 @@ impl Xattrs {
 
     /// Returns the attribute that the caller is about to remove, if it is a stream of a file server.
     async fn stream(&self, caller: Caller, inode: u64, name: &Bytes) -> Result<Option<Stream>> {
-        if !self.options.is_for_file_server() || !STREAM_PREFIXES.iter().any(|it| name.starts_with(it)) {
+        if !is_stream(&self.options, name) {
             return Ok(None);
         }
 

@@ -16,7 +16,6 @@ use cairn_engine::write_back::Request;
 use cairn_host::trace;
 use tokio::runtime::Handle;
 
-use super::errno::for_ganesha;
 use super::execute::{execute, is_unrepeatable, kind_of};
 use crate::callers::interrupts::{RequestGuard, RequestKind, Signal};
 use crate::device::reply::Reply;
@@ -24,6 +23,7 @@ use crate::device::request::{Header, OP_NAMES, Operation};
 use crate::device::{REQUEST_BYTES, Received};
 use crate::kernel_cache::Event;
 use crate::mount::state::MountState;
+use crate::quirks::ganesha::errors::for_ganesha;
 
 /// A request that is not answered yet. If it is dropped, as by a panic, the program gets `EIO`.
 struct Unanswered {

@@ -41,20 +41,12 @@ pub(crate) fn errno(operation: &'static str, inode: u64, error: &Error) -> i32 {
     number
 }
 
-/// Returns the error number that NFS-Ganesha gets instead of `number`, so that no client repeats a refused call for ever.
-///
-/// Ganesha sends `NFS4ERR_DELAY` for `EAGAIN`, `EBUSY` and `ETIME`, and in later versions for `ETIMEDOUT`. Linux then repeats the
-/// call, and meanwhile blocks the directory for all its users. That is right for an outage, and for a truncation, which is busy
-/// only once. Any other `EBUSY` can last, as that of a directory with snapshots does.
-pub(super) fn for_ganesha(operation: &str, number: i32) -> i32 {
-    if number == libc::EBUSY && operation != "setattr" { libc::EPERM } else { number }
-}
-
 #[cfg(test)]
 mod tests {
     use cairn_proto::ErrorCode;
 
     use super::*;
+    use crate::quirks::ganesha::errors::for_ganesha;
 
     #[test]
     fn posix_codes_are_passed_through() {

@@ -1,20 +1,4 @@
-//! The option `ganesha`: adaptations to NFS-Ganesha.
-//!
-//! # Modes
-//!
-//! Ganesha opens files as root, and checks its users against the mode alone. The group bits of a file with an access
-//! control list are its mask, and no bit shows an entry that denies, so it would permit more than the list does. Hence
-//! `stat` shows for the group and for the others only what the list gives to everybody who may be among them. The kernel
-//! caches no attributes of these files ([`crate::kernel_cache`]), so each `stat` comes here. Clients write that mode
-//! back, so a `chmod` has to keep what they were not shown.
-//!
-//! Ganesha does not offer the attribute `mode_umask`, so its clients apply their umask also below a default list.
-//!
-//! # Listings
-//!
-//! Ganesha looks up each name that it lists, and fails the listing with the error of a lookup. The client's C library takes
-//! `ENOENT` for the end of the directory, so one concurrent removal would silently hide the other entries. Hence that
-//! lookup fails with `EAGAIN`, for which the client repeats its request.
+//! Fetches what the [rules for the modes of NFS-Ganesha](modes) decide by: access control lists, and the members of groups.
 
 use std::sync::Arc;
 
@@ -83,7 +67,7 @@ impl GaneshaModes {
             && self.attrs.current_attr(inode).await?.size == 0
             && let Some(parent) = self.parent_with_default(caller, directory).await?
         {
-            return Ok(Some(parent.mode_of_new(requested) & (parent.default.mode_bits() | !0o777)));
+            return Ok(Some(parent.mode_of_exclusive(requested)));
         }
         self.mode_after_chmod(caller, inode, requested).await.map(Some)
     }

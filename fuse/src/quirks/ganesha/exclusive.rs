@@ -1,7 +1,13 @@
 //! The exclusive create of NFS 4.0, which has no room for a mode.
 //!
-//! Ganesha creates the file with mode 0600, and stores the request's verifier as whole seconds in its two times. The client then
-//! sends the mode. Only a `chmod` that follows exactly these steps is the mode of a new file.
+//! **Program.** Ganesha creates the file with mode 0600, and stores the request's verifier as whole seconds in its two times. The
+//! client then sends the mode. Only a `chmod` of an empty file that follows exactly these steps is the mode of a new file.
+//!
+//! **Evidence.** `open4_ex_create_args` in `Protocols/NFS/nfs4_op_open.c` chooses the mode. `vfs_open2` in `FSAL/FSAL_VFS/file.c`
+//! gets the times from `set_common_verifier` in `FSAL/commonlib.c`.
+//!
+//! **A wrong guess** treats a deliberate `chmod` as [the mode of a new inode](super::modes): below a default list, the group may
+//! get write permission, and what the list lacks is taken away. An archiver that extracts an empty file can take the same steps.
 
 use std::collections::VecDeque;
 
@@ -82,5 +88,20 @@ mod tests {
         assert_eq!(directory_after(0o600, &[times(Time::At(7))]), None);
         assert_eq!(directory_after(0o600, &[verifier, chmod]), None);
         assert_eq!(directory_after(0o600, &[verifier, times(Time::Now), verifier]), None, "as in NFS 4.1");
+    }
+
+    #[test]
+    fn an_archiver_is_taken_for_ganesha_if_it_sets_whole_seconds_before_the_mode() {
+        let archived = Some(Time::At(1_700_000_000 * SECOND_NS));
+        let chmod = Change { mode: Some(0o644), ..Change::default() };
+        let is_taken_for_ganesha = |atime| {
+            let creates = ExclusiveCreates::default();
+            creates.created(5, 2, 0o600);
+            creates.changed(5, Change { atime, mtime: archived, ..Change::default() });
+            creates.changed(5, chmod).is_some()
+        };
+
+        assert!(is_taken_for_ganesha(archived));
+        assert!(!is_taken_for_ganesha(None) && !is_taken_for_ganesha(Some(Time::Now)));
     }
 }

@@ -1,6 +1,29 @@
-//! Modes for a server that knows no access control lists. Pure.
+//! Modes for a server that knows no access control lists.
+//!
+//! # The mode that `stat` shows, and `chmod`
+//!
+//! **Program.** Ganesha opens files as root, and checks its users against the mode alone. The group bits of a file with a list
+//! are its mask, and no bit shows an entry that denies, so it would permit more than the list does. Hence `stat` shows a
+//! [`narrowed`] mode. Clients write that mode back, so a `chmod` has to keep what they were not shown ([`Modes::after_chmod`]).
+//!
+//! **Evidence.** For a file without a list of NFS 4, `fsal_test_access` in `FSAL/access_check.c` asks `fsal_check_access_no_acl`.
+//!
+//! **A wrong guess** about a `chmod` leaves a hidden permission in place that its caller meant to remove. A [guest](guests) who is
+//! taken for an outsider, but whom a client has in the owning group, gets that group's permissions.
+//!
+//! # The mode of a new inode
+//!
+//! **Program.** Ganesha's clients apply their umask also below a default list, so a team could not write each other's files.
+//! [`Parent::mode_of_new`] gives the group's write permission back.
+//!
+//! **Evidence.** The source has no attribute `mode_umask`, with which a client would leave the umask to the server.
+//!
+//! **A wrong guess** lets the group write a file whose program has asked for mode 0644. They could have replaced it anyway.
 
 use cairn_proto::acl::{Acl, Tag};
+use cairn_proto::fs::Attr;
+
+use crate::options::MountOptions;
 
 const WRITE: u32 = 0o2;
 const WRITE_AND_SEARCH: u32 = 0o3;
@@ -19,6 +42,11 @@ pub(crate) struct Parent {
     pub mode: u32,
     pub access: Option<Acl>,
     pub default: Acl,
+}
+
+/// Whether `stat` may show another mode than the stored one. The kernel must then cache no attributes, so that each `stat` asks.
+pub(crate) fn may_be_narrowed(options: &MountOptions, attr: &Attr) -> bool {
+    options.ganesha && attr.acl
 }
 
 /// Returns the named users whose entries would take something from the owning group, unless they are known to be outside it.
@@ -86,6 +114,12 @@ impl Parent {
         } else {
             requested
         }
+    }
+
+    /// As [`Parent::mode_of_new`], for the `chmod` that ends an [exclusive create](super::exclusive). No namenode applies the default
+    /// list to that.
+    pub(crate) fn mode_of_exclusive(&self, requested: u32) -> u32 {
+        self.mode_of_new(requested) & (self.default.mode_bits() | !0o777)
     }
 
     /// Whether the subject of an entry in a new inode's list may replace that inode.
@@ -200,5 +234,28 @@ mod tests {
         assert_eq!(new(0o770, Some(named(5)), named(7)), 0o644);
         assert_eq!(new(0o2770, None, named(7)), 0o644);
         assert_eq!(new(0o2770, Some(named(7)), list(7, None)), 0o644);
+    }
+
+    #[test]
+    fn only_a_file_with_a_list_on_a_mount_for_ganesha_may_be_narrowed() {
+        let plain = MountOptions::new("/mnt");
+        let for_ganesha = MountOptions { ganesha: true, ..plain.clone() };
+        let listed = Attr { acl: true, ..Attr::default() };
+
+        assert!(may_be_narrowed(&for_ganesha, &listed));
+        assert!(!may_be_narrowed(&plain, &listed) && !may_be_narrowed(&for_ganesha, &Attr::default()));
+    }
+
+    #[test]
+    fn a_chmod_that_means_to_remove_a_hidden_permission_keeps_it() {
+        assert_eq!(Modes { stored: 0o660, shown: 0o640 }.after_chmod(0o640), Some(0o660));
+    }
+
+    #[test]
+    fn a_program_that_means_0644_gets_a_file_that_the_team_can_write() {
+        let team = Parent { mode: 0o2770, access: None, default: list(7, None) };
+
+        assert_eq!(team.mode_of_new(0o644), 0o664);
+        assert_eq!(team.mode_of_exclusive(0o644), 0o660, "the default list has nothing for the others");
     }
 }

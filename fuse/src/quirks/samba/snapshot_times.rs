@@ -1,7 +1,12 @@
 //! The option `snapshot_times`: `.snapshot` lists each snapshot as `NAME_UTC-20261126-211500`.
 //!
-//! SMB clients ask for a snapshot by its time, and Samba can learn that only from the name. A lookup ignores the time, so
-//! it needs no list of the snapshots.
+//! **Program.** SMB clients ask for a snapshot by its time, and Samba can learn that only from the name. A lookup ignores the
+//! time, so it needs no list of the snapshots.
+//!
+//! **Evidence.** `shadow_copy2_snapshot_to_gmt` in `modules/vfs_shadow_copy2.c` parses each name with `shadow:format`.
+//!
+//! **A wrong guess** concerns a snapshot whose own name ends in such a time. A lookup of that name finds the snapshot without the
+//! ending, or none. The listed name works.
 
 use bytes::Bytes;
 use cairn_proto::snapshot::parts;
@@ -59,5 +64,16 @@ mod tests {
         for name in ["", "a", "auto-1h-20261126-210000", "_UTC-20261126-210000", ".._UTC-20261126-210000"] {
             assert_eq!(without_time(name.as_bytes()), name.as_bytes());
         }
+    }
+
+    #[test]
+    fn a_name_that_only_looks_listed_loses_its_time_in_a_snapshot_directory_and_nowhere_else() {
+        let options = MountOptions { snapshot_times: true, ..MountOptions::new("/mnt") };
+        let snapshots_of_7 = cairn_proto::snapshot::number(0, 7);
+        assert_eq!(without_time(b"a_UTC-20261126-210000"), b"a");
+
+        assert_eq!(directory_with_times(&options, snapshots_of_7), Some(7));
+        assert_eq!(directory_with_times(&options, 7), None);
+        assert_eq!(directory_with_times(&MountOptions::new("/mnt"), snapshots_of_7), None);
     }
 }
