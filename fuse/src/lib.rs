@@ -11,6 +11,8 @@ mod callers;
 mod device;
 mod handles;
 mod kernel_cache;
+#[cfg(test)]
+mod layers;
 mod ledger;
 mod locks;
 mod losses;

@@ -1,8 +1,10 @@
 //! Checks that no layer imports one above it. Tests may: they drive a whole client.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use cairn_layers::{Layers, code_of, names_after, origin_of, sources};
 
 /// The folders, the lowest first.
 const LAYERS: [&str; 11] = [
@@ -47,46 +49,6 @@ const OWNED_FIELDS: [(&str, &str); 5] = [
     ("file", "read_window"),
 ];
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|it: char| !it.is_alphanumeric() && it != '_').filter(|word| !word.is_empty())
-}
-
-/// Returns the layer that `crate::name` leads to.
-fn layer_of(name: &str) -> Option<usize> {
-    let position = |name: &str| LAYERS.iter().position(|layer| *layer == name);
-    position(name).or_else(|| {
-        let mut exports = include_str!("lib.rs").lines().filter_map(|line| line.strip_prefix("pub use "));
-        position(words(exports.find(|export| words(export).any(|word| word == name))?).next()?)
-    })
-}
-
-/// Returns the source files in or at `path`, without those of tests.
-fn sources(path: &Path) -> Vec<PathBuf> {
-    if path.file_stem().unwrap().to_str().unwrap().ends_with("tests") {
-        return Vec::new();
-    }
-    if path.is_dir() {
-        return fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect();
-    }
-    vec![path.to_owned()]
-}
-
-/// Returns a file's code without its comments and tests.
-fn code_of(path: &Path) -> String {
-    let source = fs::read_to_string(path).unwrap();
-    let lines = source.lines().take_while(|line| *line != "mod tests {");
-    Vec::from_iter(lines.filter(|line| !line.trim_start().starts_with("//"))).join("\n")
-}
-
-/// Returns the names that follow `prefix` in the code: one, or all of a group in braces.
-fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    code.match_indices(prefix).flat_map(move |(at, _)| {
-        let rest = &code[at + prefix.len()..];
-        let count = if rest.starts_with('{') { usize::MAX } else { 1 };
-        words(rest.split(';').next().unwrap()).take(count)
-    })
-}
-
 fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(name)
 }
@@ -102,30 +64,21 @@ fn module_at(path: &Path) -> &str {
 
 /// Returns the module of `open_files/` that a name in a path leads to.
 fn module_named(name: &str) -> Option<&str> {
+    static FILE_EXPORTS: LazyLock<String> = LazyLock::new(|| code_of(&folder("open_files/file/mod.rs")));
+
     match name {
         "File" => Some("file"),
         // Only the folder: the next name decides.
         "file" => None,
         _ if OPEN_FILES.contains(&name) => Some(name),
-        _ => {
-            let lines = include_str!("open_files/file/mod.rs").lines();
-            let mut exports = lines.filter_map(|line| Some(line.strip_prefix("pub")?.split_once(" use ")?.1));
-            words(exports.find(|export| words(export).any(|word| word == name))?).next()
-        }
+        _ => origin_of(name, &FILE_EXPORTS),
     }
 }
 
 #[test]
 fn no_layer_imports_one_above_it() {
-    assert!(layer_of("Cluster") > layer_of("File"), "the exports of lib.rs are not understood");
-
-    for (layer, name) in LAYERS.iter().enumerate() {
-        for path in sources(&folder(name)) {
-            for name in names_after(&code_of(&path), "crate::") {
-                assert!(layer_of(name) <= Some(layer), "{} imports crate::{name}", path.display());
-            }
-        }
-    }
+    let root = folder("lib.rs");
+    assert_eq!(Layers { root, prefix: "crate::", order: &LAYERS }.violations(), [""; 0]);
 }
 
 /// A call of a method needs no import, so this does not order the methods that the modules add to `File` and `Inode`.
