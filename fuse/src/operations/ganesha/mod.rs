@@ -1,38 +1,49 @@
-//! The option `ganesha`: adaptations to NFS-Ganesha.
-//!
-//! # Modes
-//!
-//! Ganesha opens files as root, and checks its users against the mode alone. The group bits of a file with an access
-//! control list are its mask, and no bit shows an entry that denies, so it would permit more than the list does. Hence
-//! `stat` shows for the group and for the others only what the list gives to everybody who may be among them. The kernel
-//! caches no attributes of these files ([`crate::kernel_cache`]), so each `stat` comes here. Clients write that mode
-//! back, so a `chmod` has to keep what they were not shown.
-//!
-//! Ganesha does not offer the attribute `mode_umask`, so its clients apply their umask also below a default list.
-//!
-//! # Listings
-//!
-//! Ganesha looks up each name that it lists, and fails the listing with the error of a lookup. The client's C library takes
-//! `ENOENT` for the end of the directory, so one concurrent removal would silently hide the other entries. Hence that
-//! lookup fails with `EAGAIN`, for which the client repeats its request.
+//! Fetches what the [rules for the modes of NFS-Ganesha](modes) decide by: access control lists, and the members of groups.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_engine::Cluster;
 use cairn_proto::acl::{ACCESS, Acl, DEFAULT};
 use cairn_proto::{ErrorCode, Result};
 
-pub(crate) use self::exclusive::ExclusiveCreates;
-use self::modes::{Modes, Parent};
-use crate::attr::file_attr;
-use crate::credentials::{Caller, ROOT};
+use crate::callers::credentials::ROOT;
+use crate::device::attr::file_attr;
 use crate::device::reply::Stat;
-use crate::device::request::{Change, NewMode};
-use crate::mount_state::{MountState, node};
+use crate::device::request::{Caller, Change, NewMode};
+use crate::kernel_cache::node_refs::node;
+use crate::kernel_cache::{KernelCache, KnownAttrs};
+use crate::operations::Parts;
+use crate::operations::xattrs::Xattrs;
+use crate::options::MountOptions;
+use crate::quirks::ganesha::exclusive::ExclusiveCreates;
+use crate::quirks::ganesha::modes::{self, Modes, Parent};
 
-mod exclusive;
 mod members;
-mod modes;
 
-impl MountState {
+/// Fetches the lists from which the modes for NFS-Ganesha follow.
+pub(crate) struct GaneshaModes {
+    pub(super) exclusive_creates: ExclusiveCreates,
+
+    cluster: Cluster,
+    options: Arc<MountOptions>,
+    cache: Arc<KernelCache>,
+    attrs: Arc<KnownAttrs>,
+    xattrs: Arc<Xattrs>,
+}
+
+impl GaneshaModes {
+    pub(super) fn new(parts: &Parts, xattrs: &Arc<Xattrs>) -> GaneshaModes {
+        GaneshaModes {
+            exclusive_creates: ExclusiveCreates::default(),
+            cluster: parts.cluster.clone(),
+            options: parts.options.clone(),
+            cache: parts.cache.clone(),
+            attrs: parts.attrs.clone(),
+            xattrs: xattrs.clone(),
+        }
+    }
+
     /// Returns `stat` with a mode that permits no more than the inode's access control list.
     pub(crate) async fn with_acl_in_mode(&self, caller: Caller, inode: u64, stat: Stat) -> Result<Stat> {
         let Some(list) = self.acl(caller, inode, ACCESS).await? else { return Ok(stat) };
@@ -53,15 +64,15 @@ impl MountState {
 
         // A client sends the mode of a new file before any data.
         if let Some(directory) = created_in
-            && self.current_attr(inode).await?.size == 0
+            && self.attrs.current_attr(inode).await?.size == 0
             && let Some(parent) = self.parent_with_default(caller, directory).await?
         {
-            return Ok(Some(parent.mode_of_new(requested) & (parent.default.mode_bits() | !0o777)));
+            return Ok(Some(parent.mode_of_exclusive(requested)));
         }
         self.mode_after_chmod(caller, inode, requested).await.map(Some)
     }
 
-    /// Returns the mode to store for a `chmod` by a client that has seen [`MountState::with_acl_in_mode`].
+    /// Returns the mode to store for a `chmod` by a client that has seen [`GaneshaModes::with_acl_in_mode`].
     async fn mode_after_chmod(&self, caller: Caller, inode: u64, requested: u32) -> Result<u32> {
         if self.cache.get(inode, |it| it.attributes.has_no_acl()) {
             return Ok(requested);
@@ -94,22 +105,9 @@ impl MountState {
     }
 
     async fn acl(&self, caller: Caller, inode: u64, name: &'static [u8]) -> Result<Option<Acl>> {
-        match self.getxattr(caller, inode, Bytes::from_static(name)).await {
+        match self.xattrs.getxattr(caller, inode, Bytes::from_static(name)).await {
             Err(error) if error.code == ErrorCode::NoAttribute => Ok(None),
             value => Acl::decode(&value?),
         }
-    }
-
-    /// Whether the calling thread has the directory open, with this name on the current page.
-    pub(crate) async fn is_listing(&self, caller: Caller, directory: u64, name: &[u8]) -> bool {
-        for handle in self.directories.open.all() {
-            if handle.opened == Some((caller.pid, directory)) {
-                let stream = handle.stream.lock().await;
-                if stream.entries(0).any(|(_, entry)| entry.name == name) {
-                    return true;
-                }
-            }
-        }
-        false
     }
 }
