@@ -35,7 +35,7 @@ USE_ALL_PARTS = {"operating::install", "operating::readme", "operating::tutorial
 # Every test runs through `isolation`, and tests/chaos/ includes the last two.
 USED_BY_ALL = {"main", "support::isolation", "support::prerequisites", "support::wait"}
 # No cluster test runs these packages.
-STANDALONE = {"cairn-formats", "cairn-scale", "cairn-sim"}
+STANDALONE = {"cairn-formats", "cairn-layers", "cairn-scale", "cairn-sim"}
 # `cargo test` runs nothing of these, unless a source file reads them.
 NOT_COMPILED = re.compile(
     r"(docs|deploy|bench|\.ci|\.github|tests/(conformance|hosts|kernels|regressions|scripts))/.*"
