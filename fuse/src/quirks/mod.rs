@@ -10,15 +10,15 @@
 //! | rule | asked in | a wrong guess |
 //! |---|---|---|
 //! | [`file_server`] | `callers/programs.rs` | **lets a program write on after it has lost a lock** |
-//! | [`ganesha::modes`] | `operations/ganesha/` | **gives a group write permission, or keeps one through a `chmod`** |
-//! | [`ganesha::exclusive`] | `operations/ganesha/` | **applies that to a `chmod`** |
+//! | [`ganesha::modes`] | `operations/ganesha/`, `kernel_cache/replies.rs` | **gives a group write permission, or keeps one through a `chmod`** |
+//! | [`ganesha::exclusive`] | `operations/ganesha/`, `operations/opens.rs` | **applies that to a `chmod`** |
 //! | [`ganesha::errors`] | `mount/requests/`, `operations/directories.rs`, `operations/opens.rs` | gives another error, or a later one |
 //! | [`samba::names`] | `operations/directories.rs` | hides a name from listings |
 //! | [`samba::snapshot_times`] | `operations/directories.rs`, `operations/lookup.rs` | finds another snapshot, or none |
 //! | [`samba::streams`] | `operations/xattrs.rs` | brings a removed attribute back |
 //! | [`sqlite::journal`] | `operations/remover.rs` | **drops a removed file from the trash early** |
 //! | [`sqlite::wal_index`] | `locks/wal_index.rs` | refuses a lock |
-//! | [`tar`] | `kernel_cache/known_attrs.rs` | shows one block too many |
+//! | [`tar`] | `kernel_cache/known_attrs.rs`, `operations/opens.rs` | shows one block too many |
 //! | [`truncate`] | `operations/attributes.rs` | **empties a file that cannot be written again** |
 //!
 //! A new rule must neither delete data nor widen a permission.
