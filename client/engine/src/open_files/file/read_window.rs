@@ -168,8 +168,8 @@ impl ReadWindow {
             return;
         }
         let sequence = sequences.note(offset, length, sizes.base, sizes.least);
-        let reach =
-            client.channel.traffic().read_ahead(file.user, sequence.reach().min(sizes.reach) as usize) as u64;
+        let wanted_reach = sequence.reach(sizes.base).min(sizes.reach);
+        let reach = client.channel.traffic().read_ahead(file.user, wanted_reach as usize) as u64;
         let Some(direction) =
             sequence.direction.filter(|it| reach > 0 && (is_eager || *it == Direction::Forward))
         else {

@@ -154,12 +154,12 @@ impl<T> Sequence<T> {
     }
 
     /// Returns the number of bytes to read ahead: none if the reader skips most bytes. A reader that starts in the middle of a
-    /// file is likely to stop soon, and wastes no more than it has read.
-    pub(super) fn reach(&self) -> u64 {
+    /// file is likely to stop soon, and wastes no more than it has read; beyond `base`, no more than half of it.
+    pub(super) fn reach(&self, base: u64) -> u64 {
         match self.covered() {
             covered if self.direction.is_none() || covered < (self.end - self.start) / 2 => 0,
             covered if self.start == 0 => covered.saturating_mul(4),
-            covered => covered,
+            covered => covered.min(base.max(covered / 2)),
         }
     }
 }
@@ -170,7 +170,7 @@ mod tests {
 
     fn reaches(reads: impl IntoIterator<Item = (u64, u64)>) -> Vec<u64> {
         let mut sequences = Sequences::<()>::default();
-        reads.into_iter().map(|(offset, length)| sequences.note(offset, length, 80, 40).reach()).collect()
+        reads.into_iter().map(|(offset, length)| sequences.note(offset, length, 80, 40).reach(80)).collect()
     }
 
     fn reach_after(reads: impl IntoIterator<Item = (u64, u64)>) -> u64 {
@@ -181,7 +181,13 @@ mod tests {
     fn the_reach_grows_with_reads_that_follow_each_other_in_any_order() {
         assert_eq!(reach_after([(0, 10), (10, 10), (20, 10)]), 0);
         assert_eq!(reach_after([(30, 10), (0, 10), (20, 10), (10, 10)]), 160);
-        assert_eq!(reach_after((100..110).map(|n| (n * 10, 10))), 100);
+    }
+
+    #[test]
+    fn a_long_reader_from_the_middle_reaches_half_as_far_as_it_has_read() {
+        let from_middle = |reads: u64| reach_after((100..100 + reads).map(|n| (n * 10, 10)));
+
+        assert_eq!([6, 10, 40].map(from_middle), [60, 80, 200]);
     }
 
     #[test]
@@ -198,7 +204,7 @@ mod tests {
     #[test]
     fn scans_that_share_a_descriptor_outlast_each_other_and_random_reads() {
         let scans = (0..10).flat_map(|n| (1..=4).map(move |scan| (scan * 1000 + n * 10, 10)));
-        assert_eq!(reaches(scans)[36..], [100; 4]);
+        assert_eq!(reaches(scans)[36..], [80; 4]);
         let random = |count| (0..count).map(|n| (5000 + n * 10, 1));
         let interrupted = |count| reach_after([(0, 40)].into_iter().chain(random(count)).chain([(40, 10)]));
         assert_eq!([100, 400].map(interrupted), [200, 0]);
