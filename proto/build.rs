@@ -40,6 +40,8 @@ fn main() {
         .boxed(".cairn.store.v1.Inode.revoked")
         // Keys of ordered maps.
         .type_attribute(".cairn.fs.v1.Classes", "#[derive(PartialOrd, Ord)]")
+        .type_attribute(".cairn.fs.v1.Empty", "#[derive(PartialOrd, Ord)]")
+        .type_attribute(".cairn.fs.v1.Owner", "#[derive(PartialOrd, Ord)]")
         .type_attribute(".cairn.fs.v1.Tiering", "#[derive(PartialOrd, Ord)]")
         .compile_fds(descriptors)
         .expect("code is generated from the descriptors");

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use cairn_host::disk;
+use cairn_metadata::owners::Record;
 use cairn_metadata::store::{Durability, Store, StoreError, Table, Txn};
 use cairn_metadata::{key, records};
 use cairn_namenode::log::{Log, LogOptions, Position};
@@ -19,9 +20,10 @@ use cairn_namenode::store::RedbStore;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
-    Command, CommandBatch, Cred, ExpireSession, FileKind, Mkdir, Mutation, NodeRef, OpenSession, outcome,
+    Command, CommandBatch, Cred, ExpireSession, FileKind, Mkdir, Mutation, NodeRef, OpenSession, Owner,
+    outcome,
 };
-use cairn_proto::store::{Dentry, Inode};
+use cairn_proto::store::{Dentry, Inode, OwnerTotal};
 use prost::Message;
 
 const FILES_A_DIRECTORY: u64 = 1_000;
@@ -110,6 +112,7 @@ fn fill(txn: &mut dyn Txn, top: u64, parent: u64, names: &[String]) -> Result<()
     let (count, kind) = (names.len() as u64, FileKind::File as i32);
     let mut meta = records::meta(txn)?.ok_or_else(missing)?;
     let directory = records::inode(txn, parent)?.ok_or_else(missing)?;
+    let owners = [Owner::user(directory.uid), Owner::group(directory.gid)];
     let file = Inode { kind, mode: 0o644, nlink: 1, size: 0, parent, ..directory.clone() }.encode_to_vec();
     for (inode, name) in (meta.next_inode..).zip(names) {
         txn.put(Table::Inode, &key::one(inode), &file)?;
@@ -121,6 +124,14 @@ fn fill(txn: &mut dyn Txn, top: u64, parent: u64, names: &[String]) -> Result<()
         let mut usage = records::tree(txn, above)?.ok_or_else(missing)?;
         usage.inodes += count;
         txn.put(Table::DirUsage, &key::one(above), &usage.encode_to_vec())?;
+    }
+    // While the owners are being counted, the mark is below these inodes.
+    if meta.owners_counted_below > meta.next_inode {
+        for owner in owners {
+            let mut total: OwnerTotal = Record::Total.get(txn, owner)?.ok_or_else(missing)?;
+            total.inodes += count;
+            txn.put(Table::Meta, &Record::Total.key(owner), &total.encode_to_vec())?;
+        }
     }
     meta.next_inode += count;
     meta.files += count;

@@ -108,6 +108,7 @@ named!(MUTATIONS, mutation_number, mutation::Op,
     IndexChunks => "index_chunks", ForgetDatanode => "forget_datanode", ReduceBacklogs => "reduce_backlogs",
     ChangeAuthority => "change_authority", SetUserLimit => "set_user_limit",
     RestoreRemoved => "restore_removed", PurgeRemoved => "purge_removed", ExpireRemoved => "expire_removed",
+    SetOwnerQuota => "set_owner_quota",
 );
 
 named!(QUERIES, query_number, query::Op,
@@ -121,7 +122,7 @@ named!(QUERIES, query_number, query::Op,
     ListSettings => "list_settings", ListChanged => "list_changed", ListInodes => "list_inodes",
     ListSchedules => "list_schedules", HashNames => "hash_names", PolicyProgress => "policy_progress",
     Call => "call", AccessWithXattr => "access_with_xattr", ListWithXattr => "list_with_xattr",
-    ListRemoved => "list_removed",
+    ListRemoved => "list_removed", ListOwners => "list_owners", FsckOwners => "check_owners",
 );
 
 #[cfg(test)]

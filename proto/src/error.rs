@@ -242,7 +242,8 @@ impl ErrorCode {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.names_another_cause() {
+        // The remedy of the code is that for the quota of a directory.
+        if self.names_another_cause() || fs::OverQuota::of_error(self).is_some() {
             return f.write_str(&self.detail);
         }
         if self.detail.is_empty() {

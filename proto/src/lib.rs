@@ -19,6 +19,7 @@ pub mod ladder;
 pub mod limits;
 pub mod lock;
 pub mod mutation_properties;
+pub mod owner_quota;
 pub mod pace;
 pub mod path;
 pub mod policy;

@@ -83,6 +83,11 @@ pub const MAX_OVERDRAFT: u64 = 4 << 30;
 /// Overdraft from which on mappings get no holes. The rest is for the pages that they have changed by then.
 pub const MAX_OVERDRAFT_FOR_HOLES: u64 = MAX_OVERDRAFT / 2;
 
+/// Maximum number of users and groups in one answer about their quotas.
+pub const MAX_OWNER_PAGE: usize = 4096;
+/// Maximum number of users and groups over their quotas that clients are told of.
+pub const MAX_OWNERS_OVER_QUOTA: usize = 65_536;
+
 /// Maximum number of users with a limit of their requests or bytes.
 pub const MAX_USER_LIMITS: usize = 4096;
 /// Lowest limit of a user's bytes a second: below it, a single read would outlast the timeouts of programs.

@@ -226,6 +226,7 @@ impl Op {
             Op::SetTrash(_) => row(Administration, Exempt, Unfenced, Admin, Cluster),
             Op::AcceptRestore(_) => row(Administration, Exempt, Unfenced, Admin, Cluster),
             Op::SetUserLimit(_) => row(Administration, Exempt, Unfenced, Admin, Cluster),
+            Op::SetOwnerQuota(_) => row(Administration, Exempt, Unfenced, Admin, Cluster),
             Op::ChangeSetting(_) => row(Administration, Exempt, Unfenced, Admin, Cluster),
 
             // The namenode refuses these for every client.

@@ -5,8 +5,8 @@
 //! leader purges, compacts or defragments next. The crate uses no clock, socket, file or random
 //! number that is not passed in, and never iterates over an unordered map.
 //!
-//! An operation comes in through `apply`, belongs to one area (`namespace`, `data`, `accounting`, `sessions`,
-//! `snapshot` or `trash`) and changes records through the batch in `txn`.
+//! An operation comes in through `apply`, belongs to one area (`namespace`, `data`, `accounting`, `owners`,
+//! `sessions`, `snapshot` or `trash`) and changes records through the batch in `txn`.
 
 mod accounting;
 mod apply;
@@ -21,6 +21,7 @@ mod feature_level;
 pub mod key;
 pub mod memory;
 mod namespace;
+pub mod owners;
 mod query;
 pub mod records;
 pub mod restore;

@@ -21,7 +21,12 @@ pub fn decode<M: Message + Default>(table: Table, bytes: &[u8]) -> Result<M, Sto
     M::decode(bytes).map_err(|error| StoreError::Damaged(format!("table {}: {error}", table.name())))
 }
 
-fn record<M: Message + Default>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<M>, StoreError> {
+/// Returns the record under a key.
+pub(crate) fn record<M: Message + Default>(
+    view: &dyn View,
+    table: Table,
+    key: &[u8],
+) -> Result<Option<M>, StoreError> {
     let mut record = None;
     view.get_with(table, key, &mut |bytes| record = Some(decode(table, bytes)))?;
     record.transpose()

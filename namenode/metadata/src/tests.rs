@@ -15,6 +15,7 @@ mod listing_details;
 mod locks;
 mod model;
 mod namespace;
+mod owners;
 mod quota;
 mod ranges;
 mod removed_names;
@@ -43,6 +44,9 @@ use cairn_proto::{Error, ROOT_INODE};
 
 use crate::memory::MemoryStore;
 use crate::store::{Durability, Found, Store, StoreError, Table, Txn, View, Visit};
+
+/// While all inodes have lower numbers, the owners' totals are checked after each command.
+const MAX_JUDGED_INODE: u64 = 128;
 
 /// A formed cluster with three datanodes and one session.
 struct TestCluster {
@@ -148,7 +152,18 @@ impl TestCluster {
                 Ok(())
             })
             .unwrap();
+        self.judge_owners();
         outcomes.remove(0)
+    }
+
+    /// Compares the owners' totals with a walk over the inodes, unless that would make the test slow.
+    fn judge_owners(&self) {
+        let problems = self.view(|view| {
+            let meta = crate::records::meta(view).unwrap().unwrap_or_default();
+            let is_judged = meta.owners_counted_below > 0 && meta.next_inode < MAX_JUDGED_INODE;
+            if is_judged { crate::check::check_owners(view).unwrap() } else { Vec::new() }
+        });
+        assert!(problems.is_empty(), "{problems:#?}");
     }
 
     fn leader(&mut self, op: Op) -> Result<outcome::Result, Error> {

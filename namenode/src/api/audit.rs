@@ -107,6 +107,7 @@ fn named_user(op: &mutation::Op) -> Option<u32> {
         Op::AcceptRestore(request) => request.uid,
         Op::SetQuota(request) => request.uid,
         Op::SetUserLimit(request) => request.uid,
+        Op::SetOwnerQuota(request) => request.uid,
         _ => None,
     }
 }
@@ -157,6 +158,18 @@ fn changes(op: &mutation::Op) -> Vec<Change> {
                 "set_quota",
                 &request.at,
                 limits([("bytes", bytes, request.clear_bytes), ("inodes", names, request.clear_names)]),
+            )
+        }
+        Op::SetOwnerQuota(request) => {
+            let set = request.set.unwrap_or_default();
+            let named = [
+                ("bytes", set.max_bytes, request.clear_bytes),
+                ("inodes", set.max_inodes, request.clear_inodes),
+            ];
+            change(
+                "set_owner_quota",
+                Text(request.owner.unwrap_or_default().to_string()),
+                Text(limits(named)),
             )
         }
         Op::SetUserLimit(request) => {

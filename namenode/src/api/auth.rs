@@ -66,7 +66,16 @@ fn is_administrative(kind: &call::Kind) -> bool {
     match kind {
         call::Kind::Query(query) => match &query.op {
             Some(Ask::ListTrash(request)) => request.all,
-            op => matches!(op, Some(Ask::FsckChunks(_) | Ask::FsckNode(_) | Ask::ListQuotas(_))),
+            op => matches!(
+                op,
+                Some(
+                    Ask::FsckChunks(_)
+                        | Ask::FsckNode(_)
+                        | Ask::FsckOwners(_)
+                        | Ask::ListQuotas(_)
+                        | Ask::ListOwners(_)
+                )
+            ),
         },
         call::Kind::Mutation(write) => {
             let op = write.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
@@ -81,6 +90,7 @@ fn is_administrative(kind: &call::Kind) -> bool {
                             | Op::AcceptRestore(_)
                             | Op::LockSnapshot(_)
                             | Op::SetUserLimit(_)
+                            | Op::SetOwnerQuota(_)
                     )
                 ),
             }

@@ -19,6 +19,7 @@ use tonic::{Status, Streaming};
 
 use crate::api::auth::{self, no_rights};
 use crate::api::mutations::{CallHeader, change, check_reach};
+use crate::api::over_quota::{OverQuotaFeed, is_renewal};
 use crate::api::queries::{self, PendingQuery};
 use crate::api::reply_queue::{Disconnected, Outgoing, Replies, reject_all, reserve_slot};
 use crate::api::reply_sender::send_replies;
@@ -57,6 +58,7 @@ pub async fn serve(
         leases: None,
         description: String::new(),
         meter: None,
+        over_quota: OverQuotaFeed::default(),
     };
     let receiving = async {
         loop {
@@ -113,6 +115,7 @@ struct CallerContext {
     description: String,
     /// Counts the stream's traffic, with the session that it knows the client by.
     meter: Option<(Arc<Meter>, u64)>,
+    over_quota: OverQuotaFeed,
 }
 
 impl CallerContext {
@@ -273,6 +276,12 @@ async fn handle_batch(
     if !paces.is_empty() {
         replies.send(Outgoing::Paces(paces)).await.map_err(|_| Disconnected)?;
     }
+    if !batch.calls.iter().all(is_renewal)
+        && let Some(all) = member.owner_quotas.over()
+        && let Some(news) = context.over_quota.news(all, &context.caller)
+    {
+        replies.send(Outgoing::OverQuota(news)).await.map_err(|_| Disconnected)?;
+    }
     let received = Outgoing::BatchReceived {
         expired,
         lease_ms: member.sessions.length_ms(),
@@ -317,6 +326,7 @@ async fn handle_batch(
                     }
                     Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
                     Some(mutation::Op::SetUserLimit(change)) => change.uid = uid,
+                    Some(mutation::Op::SetOwnerQuota(change)) => change.uid = uid,
                     Some(mutation::Op::SetSchedule(change)) => change.uid = uid,
                     Some(mutation::Op::LockSnapshot(change)) => change.uid = uid,
                     Some(mutation::Op::AcceptRestore(change)) => change.uid = uid,

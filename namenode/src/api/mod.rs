@@ -10,6 +10,7 @@ mod lease_renewals;
 mod leaving;
 mod mutations;
 pub mod narrowed;
+mod over_quota;
 mod policies;
 pub mod queries;
 pub mod query_pool;

@@ -127,7 +127,7 @@ pub fn check_reach(
     }
 }
 
-/// Keeps a confined session, a reservation and changes of removed names out of the log while a namenode may not know them.
+/// Keeps a mutation out of the log while a namenode may not know it, and so would record another outcome.
 fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
     match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
         Some(mutation::Op::OpenSession(open)) if !open.subdir.is_empty() => {
@@ -135,6 +135,9 @@ fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
         }
         Some(mutation::Op::ReserveQuota(_)) => {
             require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_3)
+        }
+        Some(mutation::Op::SetOwnerQuota(_)) => {
+            require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_6)
         }
         Some(mutation::Op::RestoreRemoved(_) | mutation::Op::PurgeRemoved(_)) => {
             require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_4)

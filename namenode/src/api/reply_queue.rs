@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::Error;
-use cairn_proto::control::{Call, CallBatch, Pace, Reply, call, reply};
+use cairn_proto::control::{Call, CallBatch, OwnersOverQuota, Pace, Reply, call, reply};
 use cairn_proto::fs::query;
 use cairn_proto::pace::Urgency;
 use tokio::sync::mpsc::{self, OwnedPermit};
@@ -37,6 +37,8 @@ pub enum Outgoing {
     Reply(Box<Reply>, Charge),
     /// News of users' limits.
     Paces(Vec<Pace>),
+    /// The owners that are over their quotas now.
+    OverQuota(Arc<OwnersOverQuota>),
 }
 
 /// The sending side of the queue.

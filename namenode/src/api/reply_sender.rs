@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cairn_proto::ErrorCode;
-use cairn_proto::control::{Pace, Reply, ReplyBatch, reply};
+use cairn_proto::control::{OwnersOverQuota, Pace, Reply, ReplyBatch, reply};
 use cairn_proto::fs;
 use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_MESSAGE};
 use prost::Message;
@@ -31,6 +31,8 @@ struct Sender {
     is_due: bool,
     leases: Option<Arc<LeaseStream>>,
     held: HeldReplies,
+    /// It waits for a message with replies.
+    over_quota: Option<Arc<OwnersOverQuota>>,
 }
 
 /// Sends until the client stops reading.
@@ -106,6 +108,7 @@ impl Sender {
                 self.is_due |= expired || !has_calls;
             }
             Outgoing::Paces(paces) => paces.into_iter().for_each(|pace| self.add_pace(pace)),
+            Outgoing::OverQuota(list) => self.over_quota = Some(list),
             Outgoing::Reply(mut reply, Charge { until, pace }) => {
                 if let Some(pace) = pace {
                     self.add_pace(pace);
@@ -141,6 +144,9 @@ impl Sender {
         // The client takes the length of its lease from messages with replies, which may come later.
         let next = ReplyBatch { lease_ms: self.batch.lease_ms, ..ReplyBatch::default() };
         let mut batch = std::mem::replace(&mut self.batch, next);
+        if has_room && !batch.replies.is_empty() {
+            batch.over_quota = self.over_quota.take().map(Arc::unwrap_or_clone);
+        }
         if let Some(leases) = &self.leases {
             // After the replies: whatever they say is older than these invalidations, or includes the changes.
             leases.add_to(&mut batch);

@@ -137,12 +137,14 @@ fn of_query(op: &query::Op) -> Right {
         | Op::Call(_)
         | Op::Usage(_)
         | Op::ListQuotas(_)
+        | Op::ListOwners(_)
         | Op::ListTrash(_)
         | Op::ListRemoved(_)
         | Op::ListSnapshots(_)
         | Op::ListSchedules(_)
         | Op::FsckFile(_)
         | Op::FsckChunks(_)
+        | Op::FsckOwners(_)
         | Op::FsckNode(_) => Right::Files,
     }
 }

@@ -158,6 +158,7 @@ fn check(op: &mutation::Op) -> Result<()> {
         | Op::Open(_)
         | Op::CloseSession(_)
         | Op::SetLock(_)
+        | Op::SetOwnerQuota(_)
         | Op::SetUserLimit(_) => Ok(()),
         cairn_proto::leader_mutation!() => {
             Err(ErrorCode::NotPermitted.because("only the leader itself may do this"))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_metadata::store::{Store, StoreError, View};
-use cairn_metadata::{backlog, chunk_index, kept_refs, records, snapshot_purge};
+use cairn_metadata::{backlog, chunk_index, kept_refs, owners, records, snapshot_purge};
 use cairn_proto::fs::{IndexChunks, PurgeSnapshot, ReduceBacklogs, mutation, outcome};
 
 pub use self::trash::EmptyTrash;
@@ -125,13 +125,15 @@ impl PeriodicTask for WorkOffBacklogs {
     }
 }
 
-/// Builds the indexes of the chunks and the kept extents that a cluster had before its feature level allowed them.
+/// Builds the indexes of the chunks and the kept extents, and the owners' totals, for what a cluster had before its feature level
+/// allowed them.
 pub struct BuildChunkIndex;
 
 impl PeriodicTask for BuildChunkIndex {
     fn step(&mut self, view: &dyn View, _: u64) -> Result<Option<(u64, mutation::Op)>, StoreError> {
-        let is_due =
-            records::meta(view)?.is_some_and(|meta| chunk_index::is_due(&meta) || kept_refs::is_due(&meta));
+        let is_due = records::meta(view)?.is_some_and(|meta| {
+            chunk_index::is_due(&meta) || kept_refs::is_due(&meta) || owners::is_counting(&meta)
+        });
         Ok(is_due.then_some((0, mutation::Op::IndexChunks(IndexChunks {}))))
     }
 

@@ -45,6 +45,7 @@ impl MetricsSource for HttpStatus {
             datanodes(&status, page);
             repair(&status, page);
             member.users.write_metrics(page);
+            owners(&member, page);
         }
     }
 }
@@ -154,6 +155,16 @@ fn namespace(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
         "Bytes of earlier states that snapshots name, some of them several times",
         fs.kept_bytes as f64,
     );
+}
+
+fn owners(member: &Member, page: &mut MetricsWriter<'_>) {
+    if let Some(over) = member.owner_quotas.over() {
+        page.gauge(
+            "cairn_owners_over_quota",
+            "Users and groups that are over their quotas",
+            over.owners.len() as f64,
+        );
+    }
 }
 
 fn mirrors(status: &fs::ClusterStatus, now_ns: i64, page: &mut MetricsWriter<'_>) {

@@ -7,6 +7,7 @@ pub mod lapses;
 pub mod old_clients;
 pub mod open_files;
 pub mod open_recalls;
+pub mod owner_quotas;
 pub mod recalls;
 pub mod revocation;
 pub mod sessions;

@@ -35,6 +35,7 @@ use crate::leader::commit_barrier::CommitBarrier;
 use crate::leader::inode_leases::InodeLeases;
 use crate::leader::old_clients::OldDelegations;
 use crate::leader::open_files::OpenFiles;
+use crate::leader::owner_quotas::OwnerQuotas;
 use crate::leader::sessions::{self, Sessions};
 use crate::leader::users::Users;
 use crate::log::{Log, LogError, LogOptions};
@@ -83,6 +84,8 @@ pub struct Member {
     pub leases: InodeLeases,
     /// The traffic of users and clients, and their shares of the leader.
     pub users: Users,
+    /// The users and groups that are over their quotas, while this namenode leads.
+    pub owner_quotas: OwnerQuotas,
     /// Holds snapshots and backups until the namespace has all that was synced before them.
     pub commit_barrier: CommitBarrier,
     /// Old clients whose delegations are being recalled.
@@ -226,6 +229,8 @@ impl Member {
             proposer.clone(),
             alarm.clone(),
         );
+        let owner_quotas = OwnerQuotas::default();
+        let listing = owner_quotas.clone().keep(sessions.clone(), store.clone(), alarm.clone());
         let mut tasks = vec![
             alarm.spawn("the task that deletes files without names", deleting),
             alarm.spawn("the task that takes over and hands over", leader.watch()),
@@ -236,6 +241,7 @@ impl Member {
             alarm.spawn("the task that releases snapshots", releasing),
             alarm.spawn("the task that indexes the chunks", indexing),
             alarm.spawn("the task that reduces backlogs", reducing),
+            alarm.spawn("the task that lists the owners over their quotas", listing),
             alarm.spawn("the task that measures the disk", space.clone().watch(Arc::downgrade(&store))),
         ];
         if config.disk.blocks() {
@@ -260,6 +266,7 @@ impl Member {
             open_files,
             leases,
             users: Users::new(Duration::from_millis(config.session_lease_ms)),
+            owner_quotas,
             commit_barrier: CommitBarrier::default(),
             old_delegations: OldDelegations::default(),
             audit: config.audit,

@@ -6,6 +6,7 @@ mod cold;
 mod full_disk;
 mod group;
 mod old_clients;
+mod owner_quotas;
 mod single;
 
 use std::net::TcpListener;
@@ -129,6 +130,7 @@ impl Client {
             let more = replies.message().await.ok()??;
             all.session_expired |= more.session_expired;
             all.lease_ms = more.lease_ms;
+            all.over_quota = more.over_quota.or(all.over_quota);
             all.replies.extend(more.replies);
             if batch.calls.is_empty() {
                 break;

@@ -26,7 +26,7 @@ use crate::sessions::{delegation, repeated_call, revocation};
 use crate::snapshot::{self, copy_on_write};
 use crate::store::{StoreError, Table, Txn};
 use crate::txn::batch::Batch;
-use crate::{backup_hold, events, key, restore, schedule, trash};
+use crate::{backup_hold, events, key, owners, restore, schedule, trash};
 
 /// Applies one entry of the log. Returns one outcome per command, in order.
 ///
@@ -169,19 +169,22 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
             batch.meta.feature_level = batch.meta.feature_level.max(request.level);
             // For a new cluster these are the whole indexes.
             snapshot::history_index::extend(batch)?;
-            snapshot::kept_refs::extend(batch)?;
-            chunk_index::step(batch)
+            extend_indexes(batch)
         }
         Op::ChangeAuthority(request) if session == 0 => crate::authority::change(batch, request),
-        Op::IndexChunks(_) if session == 0 => {
-            snapshot::kept_refs::extend(batch)?;
-            chunk_index::step(batch)
-        }
+        Op::IndexChunks(_) if session == 0 => extend_indexes(batch),
         Op::ForgetDatanode(request) if session == 0 => forgetting::forget(batch, request),
         _ if session == 0 => Err(ErrorCode::SessionExpired.because("this needs a session").into()),
         Op::ApplyDelegatedOps(request) => delegated_ops::series(batch, cred, session, request),
         _ => operation::operate(batch, cred, session, op),
     }
+}
+
+/// Takes a step in deriving what a state lacks because it was made at a lower feature level.
+fn extend_indexes(batch: &mut Batch) -> ApplyResult<outcome::Result> {
+    snapshot::kept_refs::extend(batch)?;
+    owners::totals::step(batch)?;
+    chunk_index::step(batch)
 }
 
 /// Initializes the cluster, as its first command. Later ones only set the secret, if there is none yet.

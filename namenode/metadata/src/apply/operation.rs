@@ -11,7 +11,7 @@ use crate::error::{ApplyResult, refusal, split_error};
 use crate::sessions::{delegated_tree, delegation, lock, session};
 use crate::store::StoreError;
 use crate::txn::batch::Batch;
-use crate::{namespace, restore, schedule, settings, snapshot, trash};
+use crate::{namespace, owners, restore, schedule, settings, snapshot, trash};
 
 /// Applies an operation completely or not at all.
 pub(crate) fn attempt(
@@ -48,6 +48,7 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::SetAttr(request) => namespace::attributes::set_attr(batch, cred, request),
         Op::SetReplication(request) => namespace::attributes::set_replication(batch, cred, request),
         Op::SetQuota(request) => quota::set(batch, cred, request),
+        Op::SetOwnerQuota(request) => owners::limits::set(batch, cred, request),
         Op::ReserveQuota(request) => reservation::change(batch, cred, session, request),
         Op::SetTrash(request) => trash::configure(batch, cred, request),
         Op::ChangeSetting(request) => settings::change(batch, cred, request),

@@ -9,10 +9,10 @@ use cairn_proto::ErrorCode;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{
     ChunkProblem, ChunkState, Cred, Extent, FileKind, FsckChunks, FsckChunksReply, FsckFile, FsckFileReply,
-    FsckNode, FsckNodeReply, PlacedReplica, answer,
+    FsckNode, FsckNodeReply, FsckOwners, FsckOwnersReply, OwnerUsage, PlacedReplica, answer,
 };
-use cairn_proto::limits::MAX_LAYOUT_PAGE;
-use cairn_proto::store::{Chunk, Meta};
+use cairn_proto::limits::{LEVEL_0_6, MAX_LAYOUT_PAGE};
+use cairn_proto::store::{Chunk, Meta, OwnerTotal};
 
 use super::policies;
 use crate::backup_hold::Hold;
@@ -21,13 +21,16 @@ use crate::data::{chunk, extents, spans, stripe};
 use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, require};
 use crate::namespace::resolve::resolve;
+use crate::owners::{Record, totals};
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
-use crate::{key, restore};
+use crate::{key, require_level, restore};
 
 /// Maximum number of chunks in a page of chunks, and in a page of a datanode.
 const MAX_PAGE: usize = 256;
 const MAX_PLACED: usize = 1024;
+/// Maximum number of inodes in a page of sums by owner.
+const MAX_SUMMED: usize = if cfg!(test) { 3 } else { 8192 };
 /// Number of extents after which a page of chunks ends.
 const PAGE_REFERENCES: usize = 4096;
 /// Maximum number of extents of one chunk; the extents of a chunk with more are not checked.
@@ -236,6 +239,25 @@ pub(crate) fn node(view: &dyn View, cred: &Cred, request: &FsckNode) -> ApplyRes
         });
     }
     Ok(answer::Result::NodeCheck(page))
+}
+
+/// Returns the sums of a page of inodes by owner, which [`cairn_proto::owner_quota::Audit`] compares with the totals.
+pub(crate) fn owners(view: &dyn View, cred: &Cred, request: &FsckOwners) -> ApplyResult<answer::Result> {
+    root_only(cred)?;
+    let meta = records::meta(view)?.unwrap_or_default();
+    require_level(&meta, LEVEL_0_6)?;
+
+    let totals::Page { sums, next } =
+        totals::page(view, request.from..meta.owners_counted_below, MAX_SUMMED)?;
+    let mut page =
+        FsckOwnersReply { next: next.unwrap_or(0), version: meta.owner_version, ..Default::default() };
+    for (owner, OwnerTotal { bytes, inodes, .. }) in sums.0 {
+        if Record::Total.get::<OwnerTotal>(view, owner)?.is_none() {
+            page.problems.push(format!("{owner} has inodes, but none are counted"));
+        }
+        page.sums.push(OwnerUsage { owner: Some(owner), bytes, inodes, ..OwnerUsage::default() });
+    }
+    Ok(answer::Result::OwnersCheck(page))
 }
 
 fn root_only(cred: &Cred) -> ApplyResult<()> {

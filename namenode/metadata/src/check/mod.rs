@@ -3,6 +3,7 @@
 //! It reads the whole store, so it serves tests, simulation and an operator's check, not the hot path.
 
 pub(crate) mod fsck;
+mod owners;
 mod policies;
 mod snapshots;
 
@@ -62,7 +63,18 @@ pub fn check(view: &dyn View) -> Result<Vec<String>, StoreError> {
     snapshots::check(view, &chunks, &mut problems)?;
     check_totals(view, &inodes, &chunks, &mut problems)?;
     check_usage(view, &inodes, &mut problems)?;
+    owners::check(view, &inodes, &mut problems)?;
     lock::check(view, &mut problems)?;
+    Ok(problems)
+}
+
+/// As [`check`], for the totals of the owners alone.
+#[cfg(test)]
+pub(crate) fn check_owners(view: &dyn View) -> Result<Vec<String>, StoreError> {
+    let mut inodes: BTreeMap<u64, Inode> = by_id(view, Table::Inode)?;
+    inodes.retain(|_, inode| !records::is_deleted(inode) && inode.retained.is_none());
+    let mut problems = Vec::new();
+    owners::check(view, &inodes, &mut problems)?;
     Ok(problems)
 }
 

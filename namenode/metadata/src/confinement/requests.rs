@@ -79,7 +79,11 @@ pub(crate) fn admit_query(view: &dyn View, confinement: &Confinement, op: &query
             Err(ErrorCode::ChunkNotFound.because(detail).into())
         }
         Op::ListTrash(_) | Op::ListRemoved(_) => no_trash(confinement),
+        // The totals cover the whole cluster. Only a user's own are no secret, and a caller that acts for all can name any user.
+        Op::ListOwners(_) if confinement.user.as_ref().is_some_and(|user| user.uid != 0) => Ok(()),
         Op::Call(_)
+        | Op::ListOwners(_)
+        | Op::FsckOwners(_)
         | Op::FsckChunks(_)
         | Op::FsckNode(_)
         | Op::ListQuotas(_)

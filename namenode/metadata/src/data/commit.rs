@@ -15,6 +15,7 @@ use crate::data::{chunk, extents, overwrite_mark, policy, tail, tiers};
 use crate::error::{ApplyError, ApplyResult, split_error};
 use crate::namespace::create;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, require_content};
+use crate::owners::limits::OwnerLimits;
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
 use crate::snapshot::mirror;
@@ -135,7 +136,7 @@ pub(crate) fn written(
 fn target(batch: &mut Batch, cred: &Cred, session: u64, request: &FileCommit) -> ApplyResult<(u64, Inode)> {
     match &request.target {
         Some(file_commit::Target::Create(create)) => {
-            let id = create::find_or_create(batch, cred, session, create)?.id;
+            let id = create::find_or_create(batch, cred, session, create, OwnerLimits::Enforced)?.id;
             Ok((id, batch.inode(id)?))
         }
         Some(file_commit::Target::Inode(id)) => {

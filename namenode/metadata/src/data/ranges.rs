@@ -14,6 +14,7 @@ use crate::data::{extents, overwrite_mark, policy};
 use crate::error::ApplyResult;
 use crate::namespace::create;
 use crate::namespace::permission::{READ, WRITE};
+use crate::owners::limits::OwnerLimits;
 use crate::records::{self, InodeRef};
 use crate::snapshot::view::SnapshotView;
 use crate::snapshot::{lookup, slots};
@@ -105,7 +106,7 @@ fn target(batch: &mut Batch, cred: &Cred, session: u64, request: &CloneRange) ->
     match &request.target {
         Some(clone_range::Target::Inode(id)) => Ok((*id, content_of(batch, cred, *id, WRITE)?)),
         Some(clone_range::Target::Create(create)) => {
-            let id = create::find_or_create(batch, cred, session, create)?.id;
+            let id = create::find_or_create(batch, cred, session, create, OwnerLimits::Waived)?.id;
             Ok((id, batch.inode(id)?))
         }
         None => Err(ErrorCode::Malformed.because("a clone names no file").into()),

@@ -22,6 +22,7 @@ use crate::namespace::inode::child;
 use crate::namespace::permission::{self, WRITE, require, require_add, require_remove};
 use crate::namespace::resolve::{EntryRef, node_ref, resolve, resolve_on_way, resolve_place};
 use crate::namespace::{link, open};
+use crate::owners::limits::{self, OwnerLimits};
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
 use crate::txn::batch::Batch;
@@ -33,6 +34,7 @@ pub(crate) struct Creator {
     pub uid: u32,
     pub gid: u32,
     pub umask: u32,
+    pub limits: OwnerLimits,
 }
 
 pub(crate) fn create(
@@ -41,7 +43,8 @@ pub(crate) fn create(
     session: u64,
     request: &CreateFile,
 ) -> ApplyResult<outcome::Result> {
-    let FoundOrCreated { id, existed, replaced } = find_or_create(batch, cred, session, request)?;
+    let FoundOrCreated { id, existed, replaced } =
+        find_or_create(batch, cred, session, request, OwnerLimits::Enforced)?;
     let takes_lock = !existed && request.lock_owner != 0 && batch.meta.feature_level >= WRITER_LOCKS;
     if takes_lock {
         lock::lock_new(batch, session, id, request.lock_owner)?;
@@ -65,6 +68,7 @@ pub(crate) fn find_or_create(
     cred: &Cred,
     session: u64,
     request: &CreateFile,
+    limits: OwnerLimits,
 ) -> ApplyResult<FoundOrCreated> {
     if request.replication > MAX_REPLICATION {
         return Err(ErrorCode::Invalid.because(format!("replication {}", request.replication)).into());
@@ -96,7 +100,7 @@ pub(crate) fn find_or_create(
                 block_size,
                 ..Inode::default()
             };
-            let creator = Creator { uid: request.uid, gid: request.gid, umask: request.umask };
+            let creator = Creator { uid: request.uid, gid: request.gid, umask: request.umask, limits };
             (make(batch, cred, place, inode, &creator)?.inode, false)
         }
     };
@@ -148,7 +152,8 @@ pub(crate) fn mkdir(
     session: u64,
     request: &Mkdir,
 ) -> ApplyResult<outcome::Result> {
-    let creator = Creator { uid: request.uid, gid: request.gid, umask: request.umask };
+    let creator =
+        Creator { uid: request.uid, gid: request.gid, umask: request.umask, limits: OwnerLimits::Enforced };
     if request.parents {
         return Ok(outcome::Result::Attr(create_all(batch, cred, request, &creator)?));
     }
@@ -192,7 +197,12 @@ pub(crate) fn directory(mode: u32) -> Inode {
 }
 
 /// Creates every missing directory of the path, like `mkdir -p`.
-fn create_all(batch: &mut Batch, cred: &Cred, request: &Mkdir, creator: &Creator) -> ApplyResult<Attr> {
+pub(crate) fn create_all(
+    batch: &mut Batch,
+    cred: &Cred,
+    request: &Mkdir,
+    creator: &Creator,
+) -> ApplyResult<Attr> {
     let at = node_ref(&request.at)?;
     let parts = path::components(&at.path)?;
     let start = resolve_on_way(batch, cred, &Some(path::by_inode(at.inode)))?;
@@ -251,7 +261,8 @@ pub(crate) fn mknod(batch: &mut Batch, cred: &Cred, request: &Mknod) -> ApplyRes
         tiering: place.parent.inode.tiering,
         ..Inode::default()
     };
-    let creator = Creator { uid: request.uid, gid: request.gid, umask: request.umask };
+    let creator =
+        Creator { uid: request.uid, gid: request.gid, umask: request.umask, limits: OwnerLimits::Enforced };
     Ok(outcome::Result::Attr(make(batch, cred, place, inode, &creator)?))
 }
 
@@ -267,7 +278,7 @@ pub(crate) fn symlink(batch: &mut Batch, cred: &Cred, request: &Symlink) -> Appl
         target: request.target.clone(),
         ..Inode::default()
     };
-    let creator = Creator { uid: request.uid, gid: request.gid, umask: 0 };
+    let creator = Creator { uid: request.uid, gid: request.gid, umask: 0, limits: OwnerLimits::Enforced };
     Ok(outcome::Result::Attr(make(batch, cred, place, inode, &creator)?))
 }
 
@@ -332,6 +343,10 @@ pub(crate) fn make(
         },
         _ => inode,
     };
+
+    if creator.limits == OwnerLimits::Enforced {
+        limits::admit(batch, &parent, &name, &inode)?;
+    }
 
     match kind {
         FileKind::Directory => batch.meta.directories += 1,

@@ -28,7 +28,7 @@ use crate::sessions::{delegation, lock, repeated_call, session};
 use crate::snapshot::lookup::LookupScope;
 use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, Table, View};
-use crate::{events, key, schedule, settings, snapshot, trash, user_limits};
+use crate::{events, key, owners, schedule, settings, snapshot, trash, user_limits};
 
 /// Maximum number of extents in the answer to an open.
 const OPENED_EXTENTS: u32 = 64;
@@ -97,6 +97,8 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         Op::ListTraffic(_) => Err(ErrorCode::NotSupported.because("only the leader counts traffic").into()),
         Op::FsckChunks(request) => fsck::chunks(view, cred, request),
         Op::FsckNode(request) => fsck::node(view, cred, request),
+        Op::FsckOwners(request) => fsck::owners(view, cred, request),
+        Op::ListOwners(request) => owners::listing::list(view, cred, request),
         Op::Usage(request) => quota::usage(view, cred, request),
         Op::ListTrash(request) => trash::items::list(view, cred, request),
         Op::ListRemoved(request) => trash::names::list(view, cred, request),

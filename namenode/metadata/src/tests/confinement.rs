@@ -345,6 +345,7 @@ fn what_concerns_the_whole_cluster_is_refused_or_hidden() {
         Op::SetTrash(Default::default()),
         Op::ChangeSetting(Default::default()),
         Op::SetUserLimit(Default::default()),
+        Op::SetOwnerQuota(Default::default()),
         Op::RestoreRemoved(Default::default()),
         Op::PurgeRemoved(Default::default()),
         Op::SetSchedule(Default::default()),
@@ -362,6 +363,8 @@ fn what_concerns_the_whole_cluster_is_refused_or_hidden() {
         Ask::ListTraffic(Default::default()),
         Ask::FsckChunks(Default::default()),
         Ask::FsckNode(Default::default()),
+        Ask::FsckOwners(Default::default()),
+        Ask::ListOwners(Default::default()),
         Ask::Call(Default::default()),
     ] {
         assert_refused(teams.ask(op));

@@ -27,6 +27,7 @@ use crate::namespace::permission::{WRITE, require_add, require_at, require_remov
 use crate::namespace::removal::{first_entry, remove_directory};
 use crate::namespace::rename;
 use crate::namespace::resolve::{EntryRef, existing, resolve_place};
+use crate::owners::limits::OwnerLimits;
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -152,7 +153,7 @@ fn directory(batch: &mut Batch, parent: u64, name: &[u8], owner: (u32, u32), mod
     }
     let place =
         EntryRef { parent: InodeRef { id: parent, inode: batch.inode(parent)? }, name: name.to_vec() };
-    let creator = Creator { uid: owner.0, gid: owner.1, umask: 0 };
+    let creator = Creator { uid: owner.0, gid: owner.1, umask: 0, limits: OwnerLimits::Waived };
     let made = create::make(batch, &Cred::root(), place, create::directory(mode), &creator)?;
     Ok(made.inode)
 }
@@ -206,8 +207,8 @@ pub(crate) fn restore(
             Some(entry) if cred.uid == 0 => (entry.inode.uid, entry.inode.gid, 0o700),
             _ => (cred.uid, cred.gid, 0o700),
         };
-        let parents = Mkdir { at, mode, uid, gid, parents: true, ..Mkdir::default() };
-        create::mkdir(batch, cred, 0, &parents)?;
+        let creator = Creator { uid, gid, umask: 0, limits: OwnerLimits::Waived };
+        create::create_all(batch, cred, &Mkdir { at, mode, ..Mkdir::default() }, &creator)?;
     }
     let to = resolve_place(batch, cred, &Some(to))?;
     let from = EntryRef { parent: InodeRef { id: request.item, inode: batch.inode(request.item)? }, name };

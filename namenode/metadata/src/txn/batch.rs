@@ -16,11 +16,13 @@ use crate::confinement::Confinement;
 use crate::data::chunk_index;
 use crate::error::ApplyResult;
 use crate::key::Key;
+use crate::owners::totals;
 use crate::store::{Found, StoreError, Table, Txn, View, Visit, scan_changed};
 use crate::trash::names::Site;
 use crate::txn::client_assigned::ClientAssigned;
 use crate::txn::coverage_cache::CoverageCache;
 use crate::txn::last_change;
+use crate::txn::recent_inodes::RecentInodes;
 use crate::txn::usage_deltas::UsageDeltas;
 use crate::{key, records, time};
 
@@ -44,6 +46,7 @@ pub(crate) struct Batch<'a> {
     base: &'a mut dyn Txn,
     overlay: [Changed; Table::ALL.len()],
     undo: Vec<Undo>,
+    recent_inodes: RecentInodes,
     before_write: BeforeWrite,
     /// Changes of directory usage by the running command.
     pub usage_deltas: UsageDeltas,
@@ -99,6 +102,7 @@ impl<'a> Batch<'a> {
             base,
             overlay: std::array::from_fn(|_| Changed::new()),
             undo: Vec::new(),
+            recent_inodes: RecentInodes::default(),
             before_write,
             usage_deltas: UsageDeltas::default(),
             now: meta.time_ns,
@@ -192,6 +196,11 @@ impl<'a> Batch<'a> {
         if self.meta.snapshots > 0
             && !self.without_copy_on_write
             && let Err(error) = (self.before_write)(self, table, key, value.as_deref())
+        {
+            self.failure.get_or_insert(error);
+        }
+        if table == Table::Inode
+            && let Err(error) = totals::follow(self, key, value.as_deref())
         {
             self.failure.get_or_insert(error);
         }
@@ -298,11 +307,14 @@ impl<'a> Batch<'a> {
 
     /// Returns the number for a new inode.
     pub fn new_inode(&mut self) -> ApplyResult<u64> {
-        if let Some(client_assigned) = &mut self.client_assigned {
-            return client_assigned.number();
-        }
-        let id = self.meta.next_inode;
-        self.meta.next_inode += 1;
+        let id = match &mut self.client_assigned {
+            Some(client_assigned) => client_assigned.number()?,
+            None => {
+                self.meta.next_inode += 1;
+                self.meta.next_inode - 1
+            }
+        };
+        self.recent_inodes.note_unused(id);
         Ok(id)
     }
 }
@@ -318,7 +330,10 @@ impl View for Batch<'_> {
 
     fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
         let Some(changed) = self.overlay[table as usize].get(key) else {
-            return self.base.get_with(table, key, found);
+            return match (table, key::number(key, 0)) {
+                (Table::Inode, Some(id)) => self.recent_inodes.get_with(&*self.base, id, found),
+                _ => self.base.get_with(table, key, found),
+            };
         };
         changed.as_deref().into_iter().for_each(found);
         Ok(())

@@ -7,4 +7,5 @@ pub(crate) mod batch;
 pub(crate) mod client_assigned;
 pub(crate) mod coverage_cache;
 pub(crate) mod last_change;
+mod recent_inodes;
 pub(crate) mod usage_deltas;

@@ -21,6 +21,7 @@ use crate::namespace::inode::{child, load};
 use crate::namespace::permission::{SEARCH, require_add, require_at};
 use crate::namespace::resolve::EntryRef;
 use crate::namespace::{open, system_dirs, xattr};
+use crate::owners::limits::OwnerLimits;
 use crate::records::InodeRef;
 use crate::sessions::delegation;
 use crate::snapshot::mirror;
@@ -252,7 +253,8 @@ impl<'a> Restore<'a> {
                 format!("the directory {} is missing; use --parents or --to", path::shown(&place.name));
             return Err(ErrorCode::NotFound.because(detail).into());
         }
-        let creator = Creator { uid: self.cred.uid, gid: self.cred.gid, umask: 0 };
+        let creator =
+            Creator { uid: self.cred.uid, gid: self.cred.gid, umask: 0, limits: OwnerLimits::Waived };
         create::make(batch, self.cred, place, create::directory(0o700), &creator).map(drop)
     }
 
