@@ -33,7 +33,7 @@ const OPEN_FILES: &[&str] = &[
     // Making written bytes durable and visible.
     "logged", "durable", "persist", "overwrite", "revoked", "recorded_sync", "commit", "publish", "times", "close",
     // Finding room for writes.
-    "backpressure", "room", "mapped", "admit",
+    "backpressure", "room", "mapped", "owner_quota", "admit",
     // Changing a file.
     "write", "append", "direct", "preallocate", "ranges",
     // All files, as delegations and memory limits see them.

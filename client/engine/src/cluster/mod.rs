@@ -7,6 +7,7 @@ pub(crate) mod locks;
 pub(crate) mod losses;
 pub(crate) mod namespace;
 mod once;
+mod owner_quotas;
 mod policy;
 mod reach;
 mod removed_names;

@@ -68,6 +68,9 @@ impl Cluster {
     /// Creates a file, or opens an existing one, as `ask` says.
     pub async fn create(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<fs::Created> {
         let truncates = ask.truncate;
+        if let Some(at) = ask.at.as_ref().filter(|_| truncates) {
+            self.note_truncation(cred, at, 0).await;
+        }
         let created = extract!(self.mutate(cred, Mutate::Create(ask)).await?, Outcome::Created, "create")?;
         if let Some(attr) = &created.attr
             && let Some(inode) = self.client().open_files.find(attr.inode)
@@ -154,6 +157,9 @@ impl Cluster {
     /// size, [`crate::File::truncate`] is better.
     pub fn set_attr<'a>(&'a self, cred: &'a fs::Cred, ask: fs::SetAttr) -> BoxFuture<'a, Result<fs::Attr>> {
         Box::pin(async move {
+            if let Some((at, size)) = ask.at.as_ref().zip(ask.size) {
+                self.note_truncation(cred, at, size).await;
+            }
             let named = ask.at.as_ref().filter(|at| at.path.is_empty()).map(|at| at.inode);
             if let Some(inode) = named.and_then(|inode| self.client().open_files.find(inode)) {
                 let is_here = ask.size.is_none()

@@ -15,6 +15,7 @@ use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
 use super::local_namespace::{Lists, LocalError, Place};
 use super::user_rights::{UserRights, set_owner};
 use super::{Delegations, Namespace};
+use crate::connection::channel::Addition;
 use crate::connection::session::Session;
 use crate::metadata_cache::inode_table::Source;
 use crate::write_back::{Request, request};
@@ -244,6 +245,10 @@ impl Namespace {
                     true => continue,
                     false => return Ok(None),
                 },
+                Err(LocalError::OverQuota(owners)) => {
+                    self.channel.check_owners(owners, Addition::Inode).await?;
+                    continue;
+                }
                 Err(LocalError::Unlisted(place)) => {
                     self.fetch_hashes(&place).await?;
                     continue;

@@ -159,6 +159,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::RestoreRemoved(_)
         | Op::PurgeRemoved(_)
         | Op::SetUserLimit(_)
+        | Op::SetOwnerQuota(_)
         | Op::ChangeSetting(_)
         | Op::AcceptRestore(_)
         | Op::ApplyDelegatedOps(_)

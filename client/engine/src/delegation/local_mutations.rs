@@ -12,6 +12,7 @@ use super::local_namespace::LocalError::{self, NoNumbers, NotLocal};
 use super::local_namespace::{LocalNamespace, Place};
 use super::user_rights::UserRights;
 use super::{Delegations, Namespace};
+use crate::connection::channel::Addition;
 
 /// Result of an attempt to apply a mutation locally.
 type LocalResult = Result<outcome::Result, LocalError>;
@@ -44,22 +45,22 @@ impl Namespace {
                 let mut new = new_inode(FileKind::File, ask.mode, ask.uid, ask.gid);
                 new.replication = ask.replication;
                 new.tiering = ask.tiering;
-                let attr = Some(delegations.create(&ask.at, new, ask.umask, now, op)?);
+                let attr = Some(self.create_locally(&ask.at, new, ask.umask, now, op)?);
                 Ok(outcome::Result::Created(fs::Created { attr, ..fs::Created::default() }))
             }
             Op::Mkdir(ask) if !ask.parents && (shared || ask.mode & SETGID == 0) => {
                 let new = new_inode(FileKind::Directory, ask.mode, ask.uid, ask.gid);
                 let op = Op::Mkdir(fs::Mkdir { delegate: true, delegate_shared: shared, ..ask.clone() });
-                delegations.create(&ask.at, new, ask.umask, now, &op).map(outcome::Result::Attr)
+                self.create_locally(&ask.at, new, ask.umask, now, &op).map(outcome::Result::Attr)
             }
             Op::Mknod(ask) => {
                 let mut new = new_inode(ask.kind(), ask.mode, ask.uid, ask.gid);
                 new.rdev = ask.rdev;
-                delegations.create(&ask.at, new, ask.umask, now, op).map(outcome::Result::Attr)
+                self.create_locally(&ask.at, new, ask.umask, now, op).map(outcome::Result::Attr)
             }
             Op::Symlink(ask) => {
                 let new = new_inode(FileKind::Symlink, 0o777, ask.uid, ask.gid);
-                delegations.create(&ask.at, new, 0, now, op).map(outcome::Result::Attr)
+                self.create_locally(&ask.at, new, 0, now, op).map(outcome::Result::Attr)
             }
             Op::Unlink(ask) => delegations.change(&[&ask.at], now, op, |tree, places| {
                 let inode = tree.unlink(&places[0], now)?;
@@ -181,10 +182,8 @@ impl Namespace {
             false => outcome::Result::Nothing(fs::Empty {}),
         })
     }
-}
 
-impl Delegations {
-    fn create(
+    fn create_locally(
         &self,
         at: &Option<NodeRef>,
         mut new: fs::Attr,
@@ -192,28 +191,36 @@ impl Delegations {
         now: i64,
         op: &mutation::Op,
     ) -> Result<fs::Attr, LocalError> {
-        let place = place(at).ok_or(NotLocal)?;
-        let mut state = self.lock();
+        let (delegations, place) = (&self.delegations, place(at).ok_or(NotLocal)?);
+        let mut state = delegations.lock();
         if !state.tree.is_delegated_directory(place.0) || !state.tree.can_inherit(place.0) {
             return Err(NotLocal);
         }
         state.tree.check_known(&place)?;
         state.tree.check_free(&place)?;
+        if self.channel.has_owners_over_quota() {
+            let owners = state.tree.owners_of_new(place.0, &new);
+            if self.channel.refusing_quota(owners, Addition::Inode).is_some() {
+                return Err(LocalError::OverQuota(owners));
+            }
+        }
         if state.numbers.remaining() == 0 {
             return Err(NoNumbers);
         }
         let quota = state.tree.quota_of(place.0);
-        self.take_names(quota, 1)?;
+        delegations.take_names(quota, 1)?;
         new.inode = state.numbers.next().ok_or(NoNumbers)?;
         let directory = state.tree.node(place.0).map_or_else(fs::Attr::default, |node| node.attr());
         inherit_policy(&mut new, &directory, state.numbers.replication);
         let target = if let mutation::Op::Symlink(ask) = op { ask.target.clone() } else { Bytes::new() };
         let attr = state.tree.create(&place, new, umask, target, now)?;
-        state.tree.record_use(place.0, self.seconds());
+        state.tree.record_use(place.0, delegations.seconds());
         state.push(now, Some(attr.inode), op.clone(), vec![place.0]);
         Ok(attr)
     }
+}
 
+impl Delegations {
     /// Changes names. `change` returns the inode, if any, on which other operations have to wait for this one.
     fn change(
         &self,

@@ -10,8 +10,8 @@ use cairn_proto::control::namenode_server::{Namenode, NamenodeServer};
 use cairn_proto::control::{
     BalanceReply, BalanceRequest, Call, CallBatch, ClientReplicaReport, ClientReplicaReportReply,
     DashboardQuery, DashboardReply, DatanodeMessage, GetLeaderReply, GetLeaderRequest, MembershipReply,
-    MembershipRequest, MetadataPart, NamenodeMessage, Reply, ReplyBatch, ScrubReply, ScrubRequest,
-    SetDatanodeReply, SetDatanodeRequest, SnapshotMetadataRequest, call, reply,
+    MembershipRequest, MetadataPart, NamenodeMessage, OwnersOverQuota, Reply, ReplyBatch, ScrubReply,
+    ScrubRequest, SetDatanodeReply, SetDatanodeRequest, SnapshotMetadataRequest, call, reply,
 };
 use cairn_proto::{ErrorCode, fs};
 use futures::Stream;
@@ -60,6 +60,8 @@ struct State {
     renewals: BTreeSet<(u64, u64)>,
     /// Feature level that the namenodes report.
     feature_level: u32,
+    /// The owners that are listed as over their quotas, whatever the store says.
+    over_quota: Option<OwnersOverQuota>,
     time_ns: i64,
     addresses: Vec<String>,
     /// Every `(session, seq)` received, in order.
@@ -167,6 +169,10 @@ impl Group {
         self.shared.state().feature_level = feature_level;
         let raise = fs::RaiseFeatureLevel { level: feature_level };
         self.shared.propose(fs::mutation::Op::RaiseFeatureLevel(raise));
+    }
+
+    pub(crate) fn set_over_quota(&self, owners: &[fs::OverQuota]) {
+        self.shared.state().over_quota = Some(OwnersOverQuota { owners: owners.to_vec() });
     }
 
     pub(crate) fn seen(&self) -> Vec<(u64, u64)> {
@@ -337,8 +343,8 @@ impl Server {
             state.swallow -= 1;
             return None;
         }
-        let session_expired = state.confused;
-        Some(ReplyBatch { replies, session_expired, lease_ms: 30_000, ..ReplyBatch::default() })
+        let (session_expired, over_quota) = (state.confused, state.over_quota.clone());
+        Some(ReplyBatch { replies, session_expired, over_quota, lease_ms: 30_000, ..ReplyBatch::default() })
     }
 }
 

@@ -20,7 +20,7 @@ use crate::delegation::{BufferedFile, Namespace};
 use crate::open_files::read_ahead::ReadAhead;
 use crate::open_files::registrations::{CLOSE_DELAY, Registrations};
 use crate::open_files::table::OpenFiles;
-use crate::quota::Reservations;
+use crate::quota::{Reservations, Truncations};
 use crate::types::config::Config;
 use crate::types::metrics::Counters;
 use crate::types::patience::Patience;
@@ -51,6 +51,7 @@ pub(crate) struct Client {
     pub(crate) layout_bytes: Arc<AtomicUsize>,
     pub(crate) reservations: Arc<Reservations>,
     pub(crate) claims: Claims,
+    pub(crate) truncations: Truncations,
     pub(crate) durable: DurableChunks,
     pub(crate) policies: DirectoryPolicies,
 }
@@ -106,6 +107,7 @@ impl Client {
             delivered: Notify::new(),
             layout_bytes: Arc::default(),
             claims: Claims::default(),
+            truncations: Truncations::default(),
             durable: DurableChunks::default(),
             policies: DirectoryPolicies::default(),
             channel,

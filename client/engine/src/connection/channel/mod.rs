@@ -8,6 +8,7 @@ mod features;
 mod inode_leases;
 mod namenodes;
 mod open_files_reporter;
+mod owner_quotas;
 mod replay;
 mod sessions;
 mod sole_user;
@@ -44,10 +45,12 @@ use crate::write_back::{Request, WriteBack, request};
 use features::Features;
 use inode_leases::InodeLeases;
 use open_files_reporter::OpenFilesReporter;
+use owner_quotas::OverQuotaList;
 use replay::LoggedCall;
 
 pub use inode_leases::LeaseCursor;
 pub(crate) use namenodes::{Namenodes, RpcClient};
+pub(crate) use owner_quotas::{Addition, Owners};
 pub use wait_cause::WaitCause;
 
 /// Maximum number of calls queued for the stream task.
@@ -77,6 +80,7 @@ struct ChannelState {
     open_files: OpenFilesReporter,
     leases: InodeLeases,
     features: Features,
+    over_quota: OverQuotaList,
     /// Replaces the credentials of all calls.
     assumed_user: OnceLock<fs::Cred>,
     traffic: Traffic,
@@ -208,6 +212,7 @@ impl Channel {
             open_files: OpenFilesReporter::default(),
             leases: InodeLeases::default(),
             features: Features::default(),
+            over_quota: OverQuotaList::default(),
             assumed_user: OnceLock::new(),
             write_back: Arc::default(),
             lost: AtomicU64::new(0),

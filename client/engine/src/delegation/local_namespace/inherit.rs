@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use cairn_proto::fs::{Attr, Cred};
-use cairn_proto::inode_rules::{self, NewInode, Parent};
+use cairn_proto::inode_rules::{self, NewInode, Parent, SETGID};
 
 use super::LocalNamespace;
+use crate::connection::channel::Owners;
 
 /// The encoded access control lists of an inode; empty: it has no such list.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +21,12 @@ impl Lists {
 }
 
 impl LocalNamespace {
+    /// Returns the owners that a new inode would have in a directory.
+    pub(crate) fn owners_of_new(&self, directory: u64, new: &Attr) -> Owners {
+        let above = self.node(directory).map(|node| node.attr()).filter(|above| above.mode & SETGID != 0);
+        Owners { uid: new.uid, gid: above.map_or(new.gid, |above| above.gid) }
+    }
+
     /// Gives the attributes of a new inode their group and mode, and returns its lists. A default list replaces the umask.
     pub(super) fn inherit(&self, directory: u64, new: &mut Attr, umask: u32) -> Lists {
         let above = self.node(directory).map(|node| node.attr()).unwrap_or_default();

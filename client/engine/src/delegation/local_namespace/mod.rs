@@ -20,6 +20,7 @@ use cairn_proto::fs::{Attr, DirectoryEntry, FileKind, Listing, RenameMode, SetAt
 use cairn_proto::inode_rules::{mode_after_chown, new_atime, new_mtime};
 use cairn_proto::{Error, ErrorCode, Result, path};
 
+use crate::connection::channel::Owners;
 use crate::metadata_cache::inode_table::{Authority, Grant, InodeTable};
 pub(crate) use existing::{ExistingDirectory, Terms};
 pub(crate) use inherit::Lists;
@@ -77,6 +78,8 @@ pub(crate) enum LocalError {
     NoNumbers,
     /// It needs a share of this quota, with so many names.
     NoShare { quota: u64, names: u64 },
+    /// The user or the group of the new inode was last listed as over its quota.
+    OverQuota(Owners),
     /// The hashes of the old names around this one are not fetched yet.
     Unlisted(Place),
     /// The namenode would return this error.

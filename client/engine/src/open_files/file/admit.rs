@@ -133,9 +133,12 @@ impl File {
             let at = intent.offset().unwrap_or_else(|| state.shown().size);
             (state.growth(at, length), at..at + length, state.claim.has_quota_for(at..at + length))
         };
+        if growth > 0 && !self.descriptor.writes_pages() {
+            self.check_growth(range.end).await?;
+        }
         let mut permit = Permit { is_claimed: self.writes_claimed_pages(range.clone()), _turn: None };
 
-        // The quota comes first: bytes that it may reject are not buffered, and need no promise.
+        // The directory's quota comes next: bytes that it may reject are not buffered, and need no promise.
         if growth > 0
             && let Some(reservation) = inode.current_reservation().await
         {

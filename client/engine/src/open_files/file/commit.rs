@@ -56,6 +56,7 @@ impl File {
                 return Ok(self.attr());
             }
             self.inode.client.channel.write_back().check_fence(Request::current())?;
+            self.note_truncation(size);
             self.inode.state().claim.note_truncated(size);
             if size == 0 && self.truncate_here() {
                 return Ok(self.attr());

@@ -7,6 +7,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use super::Inode;
 use super::inode::State;
 use super::parts::overwrite_mark::Author;
+use crate::quota::Holder;
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::{Call, Verdict, verdict};
 
@@ -27,6 +28,8 @@ pub(crate) struct Descriptor {
     pub(super) sessions_lost: Option<u64>,
     /// See [`File::written_by`](super::File::written_by).
     pub(super) author: Author,
+    /// Keeps the record of its truncation.
+    pub(super) holder: Holder,
 }
 
 impl State {
@@ -53,6 +56,7 @@ impl Descriptor {
             since_open: ErrSeqCursor::sample(&state.losses),
             sessions_lost: None,
             author: Author::Library,
+            holder: Holder::default(),
             names,
         }
     }

@@ -18,6 +18,7 @@ mod logged;
 mod mapped;
 mod open_file;
 mod overwrite;
+mod owner_quota;
 mod parts;
 mod persist;
 mod preallocate;

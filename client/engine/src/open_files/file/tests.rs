@@ -18,6 +18,7 @@ mod delegation_ends;
 mod memory;
 mod outages;
 mod overlapping_rewrites;
+mod owner_quotas;
 mod policies;
 mod recorded_sync;
 mod replicas;

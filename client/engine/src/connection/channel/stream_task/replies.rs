@@ -19,6 +19,9 @@ impl StreamTask {
         // First: each answer renews the lease, on which the locks rely.
         batch.revocations.iter().for_each(|revocations| self.handle_revocations(revocations));
         self.apply_leases(&batch);
+        if let Some(list) = &batch.over_quota {
+            self.shared.over_quota.replace(&list.owners);
+        }
         if !batch.recalled.is_empty()
             && let Some(callback) = self.shared.on_recalled.get()
         {

@@ -382,6 +382,26 @@ async fn expired_states_go_although_the_round_fails_and_a_promotion_passes_the_q
 }
 
 #[tokio::test]
+async fn the_files_of_an_owner_who_is_over_quota_are_mirrored_and_counted() {
+    let (pair, root, owner) = (Pair::new().await, fs::Cred::root(), Some(fs::Owner::user(1001)));
+    pair.groups[1].upgrade(cairn_proto::limits::FEATURE_LEVEL);
+    let limit = Some(fs::OwnerLimit { max_bytes: Some(1), max_inodes: Some(1) });
+    let set = fs::SetOwnerQuota { owner, set: limit, ..Default::default() };
+    pair.reader.set_owner_quota(&root, set).await.unwrap();
+    pair.groups[1].set_over_quota(&[fs::OverQuota { owner, exceeded: limit }]);
+    for name in ["a", "b", "c"] {
+        pair.write(name, 20 << 20, vec![1; 100]).await;
+        let give = fs::SetAttr { at: Some(at(pair.directory, name)), uid: Some(1001), ..Default::default() };
+        pair.source.cluster.set_attr(&root, give).await.unwrap();
+    }
+
+    pair.round(Options::default()).await.unwrap();
+    let ask = fs::ListOwners { owners: Vec::from_iter(owner), ..Default::default() };
+    let usage = pair.reader.list_owners(&root, ask).await.unwrap().owners.remove(0);
+    assert_eq!((usage.inodes, usage.bytes), (3, 300));
+}
+
+#[tokio::test]
 async fn classes_and_aging_are_mirrored_if_the_target_supports_them() {
     let pair = &Pair::new().await;
     pair.groups[0].upgrade(cairn_proto::limits::LEVEL_0_4);
