@@ -131,6 +131,9 @@ pub(crate) struct FileEntry {
     pub process: Option<u32>,
     #[prost(uint32, optional, tag = "15")]
     pub user: Option<u32>,
+    /// The size that the file may reach after a truncation through it, also if its owner is over quota.
+    #[prost(uint64, optional, tag = "16")]
+    pub regrowth_size: Option<u64>,
 }
 
 /// The kernel's pages of a file are current as long as it has this version and mtime.

@@ -189,6 +189,10 @@ impl Attributes {
             false if change.is_empty() => self.change_nothing(caller, inode).await?,
             false => self.attrs.current_attr(inode).await?,
         };
+        if let Some(handle) = handle.filter(|_| change.size.is_some()) {
+            let regrowth_size = handle.file.hold_regrowth();
+            handle.entry.update(|entry| entry.regrowth_size = regrowth_size);
+        }
 
         // The reply may raise the size. During a truncation, the kernel would not write changed pages back.
         if change.size.is_none() && self.pages.has_changed_pages(inode) {

@@ -417,6 +417,7 @@ impl Opens {
             kernel_size: self.cache.get(inode, |it| it.size.least),
             process: opener.process(),
             user: opener.user(),
+            regrowth_size: wanted.truncate.then(|| file.hold_regrowth()).flatten(),
             ..FileEntry::default()
         };
         // The opener's program is recorded with the handle, so its first write needs no system call to find it.

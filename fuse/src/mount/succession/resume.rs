@@ -412,6 +412,9 @@ impl MountState {
             if entry.has_lost_names {
                 file.inherit_lost_changes();
             }
+            if let Some(max_size) = entry.regrowth_size {
+                file.allow_regrowth(max_size);
+            }
             let handle = self.ops.opens.file_handle(key[1], file, entry);
             handle.uses_pages.fetch_or(handle.readable, Ordering::AcqRel);
             if let Some(error) = handle.lost_writes() {
