@@ -1,5 +1,6 @@
 //! Java exceptions: clients tell errors apart by the name of the class.
 
+use cairn_proto::fs::OverQuota;
 use cairn_proto::limits::{MAX_NAME, MAX_PATH};
 use cairn_proto::{Cause, Error, ErrorCode};
 
@@ -114,9 +115,7 @@ impl Exception {
             ErrorCode::PermissionDenied | ErrorCode::NotPermitted => {
                 Exception::access_control(format!("Permission denied: {path}: {error}"))
             }
-            ErrorCode::QuotaExceeded => {
-                Exception::space_quota(format!("The quota of a directory above {path} is exceeded: {error}"))
-            }
+            ErrorCode::QuotaExceeded => quota_exceeded(path, &error),
             ErrorCode::ReadOnly if error.cause == Some(Cause::SafeMode) => Exception::safe_mode(format!(
                 "Cannot change {path}. Name node is in safe mode.\nIt was turned on manually. Use \"hdfs dfsadmin \
                  -safemode leave\" to turn safe mode off."
@@ -166,6 +165,15 @@ fn name_too_long(path: &str) -> Exception {
         None => (format!("length of {path}"), MAX_PATH, path.len()),
     };
     Exception::name_too_long(format!("The maximum path {what} is exceeded: limit={limit} length={length}"))
+}
+
+/// Returns the exception for the quota of a user or a group, or for that of an unknown directory.
+fn quota_exceeded(path: &str, error: &Error) -> Exception {
+    match OverQuota::of_error(error).map(|over| over.exceeded.unwrap_or_default().max_bytes) {
+        Some(Some(_)) => Exception::space_quota(format!("{path}: {error}")),
+        Some(None) => Exception::namespace_quota(format!("{path}: {error}")),
+        None => Exception::space_quota(format!("The quota of a directory above {path} is exceeded: {error}")),
+    }
 }
 
 #[cfg(test)]

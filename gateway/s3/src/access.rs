@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cairn_engine::filesystem::Access;
 use cairn_proto::acl::{self, Acl};
 use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
+use cairn_proto::inode_rules::SETGID;
 use cairn_proto::path::by_inode;
 use cairn_proto::{ErrorCode, Result, snapshot};
 
@@ -15,6 +16,14 @@ use crate::key_path::{ObjectPath, node, of_parent};
 use crate::rights::Rights;
 use crate::shared_prefix;
 use crate::wire::{may, with_xattr};
+
+/// The nearest directory above a key that exists.
+pub struct NearestDirectory<'a> {
+    /// Its path.
+    pub path: &'a str,
+    /// Its attributes.
+    pub attr: Attr,
+}
 
 impl Gateway {
     /// Returns the attributes of an inode with one of its lists, both of one moment.
@@ -104,7 +113,7 @@ impl Call {
 
     /// Rejects a user who may not create a key, before any of its content is stored. The step that gives the content its key
     /// checks again.
-    pub async fn check_writable(&self, to: &ObjectPath) -> error::Result<()> {
+    pub async fn check_writable<'a>(&self, to: &'a ObjectPath) -> error::Result<NearestDirectory<'a>> {
         self.check_confined(to).await?;
         shared_prefix::check(self, to).await?;
         // The nearest directory that exists decides: the user creates the others.
@@ -122,10 +131,19 @@ impl Call {
                 _ if snapshot::is_inside(Attr::from(&found).inode) => {
                     Err(ErrorCode::ReadOnly.because(directory).into())
                 }
-                refusal => refusal.map_or(Ok(()), |error| Err(error.into())),
+                Some(error) => Err(error.into()),
+                None => Ok(NearestDirectory { path: directory, attr: Attr::from(&found) }),
             };
         }
         Err(no_such_bucket())
+    }
+
+    /// As [`Call::check_writable`], and fails if the user or the group of a new object is over its quota. A large object
+    /// gets the group of its directory by a clone, which the namenodes do not refuse.
+    pub async fn check_new_content(&self, to: &ObjectPath) -> error::Result<()> {
+        let (directory, cred) = (self.check_writable(to).await?.attr, &self.caller.cred);
+        let gid = if directory.mode & SETGID != 0 { directory.gid } else { cred.gid };
+        Ok(self.gateway.cluster.check_new_file(cred.uid, gid).await?)
     }
 }
 

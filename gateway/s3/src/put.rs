@@ -54,7 +54,7 @@ fn without_chunks(encoding: &str) -> Option<String> {
 pub async fn put(call: &Call, input: PutObjectInput) -> Result<PutObjectOutput> {
     let (to, description) = (call.path()?, description(&call.headers, input.metadata)?);
     if !to.is_directory || input.content_length != Some(0) {
-        call.check_writable(&to).await?;
+        call.check_new_content(&to).await?;
     }
     let canned = Canned::of(call, Some(&to)).await?;
     let class = description.storage_class.as_deref();

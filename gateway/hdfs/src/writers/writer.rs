@@ -121,6 +121,11 @@ impl Writer {
         self.file.attr()
     }
 
+    /// Fails if the quota of the file's user or group refuses a byte at this offset.
+    pub async fn check_growth(&self, offset: u64) -> Result<()> {
+        self.file.check_growth(offset + 1).await
+    }
+
     /// Returns where the blocks begin that the client writes.
     pub fn blocks(&self) -> MutexGuard<'_, BlockStarts> {
         self.blocks.lock()

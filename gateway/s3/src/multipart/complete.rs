@@ -4,7 +4,7 @@ use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{CloneRange, clone_range};
+use cairn_proto::fs::{CloneRange, OverQuota, clone_range};
 use cairn_proto::policy::Policy;
 use futures::{TryFutureExt as _, TryStreamExt};
 use s3s::crypto::{Checksum as _, Md5};
@@ -13,6 +13,7 @@ use s3s::dto::{CompleteMultipartUploadInput, CompleteMultipartUploadOutput, Comp
 use super::list::{Parts, stored_parts};
 use crate::call::Call;
 use crate::checksum::{self, Algorithm, StoredChecksum, set_checksum};
+use crate::directories::create_parents;
 use crate::error::{Error, MAX_ATTEMPTS, Result, bail, contended, s3_error};
 use crate::lookup::Object;
 use crate::object_record::ObjectRecord;
@@ -70,7 +71,7 @@ async fn join(
     said: Option<i64>,
 ) -> Result<ObjectRecord> {
     let to = call.path()?;
-    call.check_writable(&to).await?;
+    let nearest = call.check_writable(&to).await?;
     let stored = stored_parts(&call.files, &upload.directory, 0, usize::MAX).await?;
     let parts = chosen(wanted, &stored)?;
     let mut record = joined(&upload.record, &parts);
@@ -80,6 +81,10 @@ async fn join(
     }
     verify(call, &upload.record, &parts, &mut record)?;
     let policy = policy_at(call, &to, record.storage_class.as_deref()).await?;
+    // First: the content counts twice for its owners until the parts are removed, and they may get no directory then.
+    if nearest.path != to.directory() {
+        create_parents(call, &to).await?;
+    }
     let content = assemble(call, &parts, policy).await?;
     let completed = UploadRecord {
         completed: Some(record.etag.clone()),
@@ -200,7 +205,13 @@ fn verify(call: &Call, upload: &UploadRecord, parts: &[&Object], record: &mut Ob
 
 /// Shares the chunks of all parts with one hidden file.
 async fn assemble(call: &Call, parts: &[&Object], policy: Policy) -> Result<Content> {
-    let (staged, file) = stage(call, None, policy).await?;
+    let (staged, file) = match stage(call, None, policy).await {
+        // The parts were acknowledged, and have taken their owner over the quota. A clone is not refused.
+        Err(error) if OverQuota::of_error(&error).is_some() => {
+            stage(call, parts.first().map(|part| &part.attr), policy).await?
+        }
+        staged => staged?,
+    };
     let mut offset = 0;
     for step in parts.chunks(PARTS_PER_STEP) {
         let mut ranges = Vec::new();

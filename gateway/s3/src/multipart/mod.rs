@@ -32,7 +32,7 @@ pub async fn create(call: &Call, input: CreateMultipartUploadInput) -> Result<Cr
     if to.is_directory {
         return Err(content_for_directory());
     }
-    call.check_writable(&to).await?;
+    call.check_new_content(&to).await?;
     let canned = Canned::of(call, Some(&to)).await?;
     let ObjectRecord { headers, metadata, tags, storage_class, .. } =
         description(&call.headers, input.metadata)?;

@@ -37,7 +37,7 @@ pub async fn upload(call: &Call, input: UploadPartInput) -> Result<UploadPartOut
 /// since the upload began.
 async fn open(call: &Call, id: &str) -> Result<(Upload, ObjectPath)> {
     let (upload, object) = (find_open(call, id).await?, call.path()?);
-    call.check_writable(&object).await?;
+    call.check_new_content(&object).await?;
     Ok((upload, object))
 }
 

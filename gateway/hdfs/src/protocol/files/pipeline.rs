@@ -83,6 +83,7 @@ pub async fn add_block(
         let message = format!("{src}: the file has {length} bytes, and the next block begins at {start}");
         return Err(Exception::io(message));
     }
+    writer.check_growth(start).await.map_err(|error| Exception::at(src, error))?;
     writer.begin_block();
     let excluded = gateway.blocks.datanodes.named(&request.exclude_nodes);
     let datanodes = gateway.blocks.datanodes.pipeline(&[], &excluded, pipeline_length(&file));
