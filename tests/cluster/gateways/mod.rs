@@ -4,4 +4,4 @@ mod csi;
 mod file_servers;
 pub mod hdfs;
 pub mod s3;
-mod sharing;
+pub mod sharing;

@@ -25,6 +25,7 @@ const MACHINE_DIRS: [&str; 5] =
 
 /// Not in the cluster's temporary directory, whose removal would enter the mounts of the shares.
 const SHARE_DIR: &str = "/run/shares";
+const SMB_CONFIG: &str = "/run/shares/smb/smb.conf";
 
 /// The directory of shares of a second machine.
 const SPARE_DIR: &str = "/run/spare";
@@ -37,21 +38,9 @@ const NFS_WRITE_BYTES: usize = 3000;
 #[test(smoke)]
 fn an_smb_client_and_the_command_read_each_others_files() {
     let Some(cluster) = cluster_for_sharing(&["smbd", "smbpasswd", "smbclient"]) else { return };
-    let config = format!("{SHARE_DIR}/smb/smb.conf");
+    let _server = serve_smb_to_nobody(&cluster);
 
-    // Every machine has this user, so /etc can stay as it is.
-    cluster.ok(&["share", "smb", "/projects", "--users", "nobody"]);
-    let answers = cluster.scratch("answers");
-    fs::write(&answers, "secret\nsecret\n").unwrap();
-    let answers = File::open(answers).unwrap();
-    run(Command::new("smbpasswd").args(["-c", &config, "-s", "-a", "nobody"]).stdin(answers));
-    let _server = serve(&cluster, "smb", 445);
-
-    let smbclient = |request: String| {
-        // The default timeout of 20 s is too short for a busy machine.
-        let options = ["-s", &config, "-U", "nobody%secret", "-t", "120", "-c", &request];
-        run(Command::new("smbclient").arg("//127.0.0.1/projects").args(options));
-    };
+    let smbclient = |request: String| run(&mut smbclient(&request));
     check_upload(&cluster, FILE_BYTES, |local| smbclient(format!("put \"{local}\" uploaded")));
     check_download(&cluster, |local| smbclient(format!("get stored \"{local}\"")));
 
@@ -142,7 +131,7 @@ fn await_state(cluster: &Cluster, state: &str) {
 }
 
 /// Hides the machine's directories, and starts a cluster with `/projects`. Returns `None` if the test is skipped.
-fn cluster_for_sharing(programs: &[&str]) -> Option<Cluster> {
+pub fn cluster_for_sharing(programs: &[&str]) -> Option<Cluster> {
     cluster_with(programs, &[])
 }
 
@@ -183,6 +172,34 @@ fn serve(cluster: &Cluster, protocol: &str, port: u16) -> Killed {
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
     });
     server
+}
+
+/// Shares `/projects` with the user nobody. Every machine has this user, so /etc can stay as it is.
+pub fn serve_smb_to_nobody(cluster: &Cluster) -> Killed {
+    cluster.ok(&["share", "smb", "/projects", "--users", "nobody"]);
+    let answers = cluster.scratch("answers");
+    fs::write(&answers, "secret\nsecret\n").unwrap();
+    let answers = File::open(answers).unwrap();
+    run(Command::new("smbpasswd").args(["-c", SMB_CONFIG, "-s", "-a", "nobody"]).stdin(answers));
+    serve(cluster, "smb", 445)
+}
+
+/// Returns the command with which that user makes a request.
+pub fn smbclient(request: &str) -> Command {
+    let mut client = Command::new("smbclient");
+    // The default timeout of 20 s is too short for a busy machine.
+    client.args([
+        "//127.0.0.1/projects",
+        "-s",
+        SMB_CONFIG,
+        "-U",
+        "nobody%secret",
+        "-t",
+        "120",
+        "-c",
+        request,
+    ]);
+    client
 }
 
 /// Checks that `upload` copies the local file that it is given to `/projects/uploaded`.

@@ -114,7 +114,16 @@ impl Web {
 
     /// Creates a file, or returns the gateway's complaint.
     pub fn try_create(&self, path: &str, content: &[u8]) -> Result<(), String> {
-        let reply = self.write("PUT", path, "CREATE", content);
+        self.try_put(path, "CREATE", content)
+    }
+
+    /// As [`Web::try_create`], also in the place of an existing file.
+    pub fn try_overwrite(&self, path: &str, content: &[u8]) -> Result<(), String> {
+        self.try_put(path, "CREATE&overwrite=true", content)
+    }
+
+    fn try_put(&self, path: &str, query: &str, content: &[u8]) -> Result<(), String> {
+        let reply = self.write("PUT", path, query, content);
         if reply.status == 201 { Ok(()) } else { Err(String::from_utf8_lossy(&reply.body).into_owned()) }
     }
 

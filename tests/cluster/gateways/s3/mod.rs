@@ -7,7 +7,7 @@ mod expiry;
 mod failures;
 mod limited_keys;
 mod listing;
-mod multipart;
+pub mod multipart;
 mod objects;
 mod policies;
 mod requests;
