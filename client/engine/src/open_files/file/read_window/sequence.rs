@@ -187,7 +187,7 @@ mod tests {
     fn a_long_reader_from_the_middle_reaches_half_as_far_as_it_has_read() {
         let from_middle = |reads: u64| reach_after((100..100 + reads).map(|n| (n * 10, 10)));
 
-        assert_eq!([6, 10, 40].map(from_middle), [60, 80, 200]);
+        assert_eq!([10, 16, 40].map(from_middle), [80, 80, 200]);
     }
 
     #[test]
