@@ -65,7 +65,7 @@ pub enum Command {
     /// Create, list, compare, restore and delete snapshots of directories
     #[command(subcommand)]
     Snapshot(commands::snapshot::Snapshot),
-    /// Set and show quotas of directories
+    /// Set and show quotas of directories, users and groups
     #[command(subcommand)]
     Quota(commands::quota::Quota),
     /// Set and show storage policies: replication, erasure coding, classes

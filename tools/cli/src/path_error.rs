@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
+use cairn_engine::fs::OverQuota;
 use cairn_engine::version::Mixed;
 use cairn_engine::{Cause, Error, ErrorCode};
 
@@ -126,6 +127,7 @@ fn last_cause(error: &Error) -> Option<&str> {
 fn hadoop_text(error: &Error) -> String {
     match error.code {
         _ if last_cause(error).is_some() => last_cause(error).unwrap_or_default().into(),
+        _ if OverQuota::of_error(error).is_some() => error.to_string(),
         ErrorCode::NotDirectory => "is not a directory".into(),
         ErrorCode::NotEmpty => "directory is not empty".into(),
         ErrorCode::Invalid if !error.detail.is_empty() => error.detail.clone(),
@@ -150,6 +152,10 @@ impl std::error::Error for PathError {}
 fn describe(path: &ClusterPath, error: &Error) -> String {
     if let Some(cause) = last_cause(error) {
         return format!("{path}: {cause}");
+    }
+    // Its text has a remedy of its own, and that of its code is about directories.
+    if OverQuota::of_error(error).is_some() {
+        return format!("{path}: {error}");
     }
     let mut text = format!("{path}: {}", error.code.text());
     let detail = error.detail.trim();

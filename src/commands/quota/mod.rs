@@ -1,4 +1,6 @@
-//! `cairn quota`: limits the names and bytes below a directory.
+//! `cairn quota`: limits the names and bytes below a directory, and those of users and groups ([`owners`]).
+
+mod owners;
 
 use anyhow::Result;
 use cairn_cli::client::Client;
@@ -7,24 +9,24 @@ use cairn_cli::exit::Usage;
 use cairn_cli::output::{self, Table};
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
-use cairn_engine::fs::{SetQuota, TreeUsage};
+use cairn_engine::fs::{OwnerLimit, SetOwnerQuota, SetQuota, TreeUsage};
 use cairn_proto::sort::SharedSort;
 use cairn_transfer::pattern;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::List;
+use self::owners::OwnerArgs;
 
 /// Commands of `cairn quota`.
 #[derive(Subcommand)]
 pub enum Quota {
-    /// Set quotas of directories (root only)
+    /// Set quotas of directories, users or groups (root only)
     Set(WithConnection<Set>),
     /// Remove quotas (root only)
     Clear(WithConnection<Clear>),
-    /// Show the usage and quotas of directories
+    /// Show the usage and quotas of directories, users or groups
     Get(WithConnection<Get>),
-    /// List all directories with quotas (root only)
+    /// List all directories with quotas, or all users and groups (root only)
     Ls(WithConnection<List>),
 }
 
@@ -32,9 +34,11 @@ pub enum Quota {
 #[derive(Args)]
 pub struct Set {
     /// Directories
-    #[arg(value_name = "PATH", required = true)]
+    #[arg(value_name = "PATH", required_unless_present = "owner")]
     paths: Vec<ClusterPath>,
-    /// Maximum number of files and directories below each, at any depth
+    #[command(flatten)]
+    owner: OwnerArgs,
+    /// Maximum number of files and directories below each, at any depth, or of the owner
     #[arg(short, long = "inodes", alias = "names", value_name = "N")]
     names: Option<u64>,
     /// Maximum size of their files, such as 500M or 2T; replicas do not count
@@ -49,8 +53,10 @@ pub struct Set {
 #[derive(Args)]
 pub struct Clear {
     /// Directories
-    #[arg(value_name = "PATH", required = true)]
+    #[arg(value_name = "PATH", required_unless_present = "owner")]
     paths: Vec<ClusterPath>,
+    #[command(flatten)]
+    owner: OwnerArgs,
     /// Only the limit on files and directories
     #[arg(short, long = "inodes", alias = "names")]
     names: bool,
@@ -68,15 +74,36 @@ pub struct Get {
     /// Directories
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<ClusterPath>,
+    #[command(flatten)]
+    owner: OwnerArgs,
+    /// Your own usage and limits instead of directories
+    #[arg(long, conflicts_with_all = ["paths", "owner"])]
+    me: bool,
     /// Print a JSON array
     #[arg(long)]
     json: bool,
 }
 
-/// Sets limits of directories.
+/// Arguments of `cairn quota ls`.
+#[derive(Args)]
+pub struct List {
+    /// List the usage and limits of all users and groups instead
+    #[arg(long)]
+    owners: bool,
+    /// Print a JSON array
+    #[arg(long)]
+    json: bool,
+}
+
+/// Sets limits.
 pub async fn set(client: Client, args: Set) -> Result<()> {
     if args.names.is_none() && args.bytes.is_none() {
         return Err(Usage("a limit is missing: --inodes N, --bytes SIZE, or both".into()).into());
+    }
+    if args.owner.is_given() {
+        let set = Some(OwnerLimit { max_bytes: args.bytes, max_inodes: args.names });
+        let request = SetOwnerQuota { set, ..SetOwnerQuota::default() };
+        return owners::change(&client, &args.owner, request, args.json).await;
     }
     let request = SetQuota { max_names: args.names, max_bytes: args.bytes, ..SetQuota::default() };
     change(client, args.paths, request, args.json).await
@@ -85,8 +112,12 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
 /// Removes limits.
 pub async fn clear(client: Client, args: Clear) -> Result<()> {
     let both = args.names == args.bytes;
-    let request =
-        SetQuota { clear_names: args.names || both, clear_bytes: args.bytes || both, ..SetQuota::default() };
+    let (clear_names, clear_bytes) = (args.names || both, args.bytes || both);
+    if args.owner.is_given() {
+        let request = SetOwnerQuota { clear_inodes: clear_names, clear_bytes, ..SetOwnerQuota::default() };
+        return owners::change(&client, &args.owner, request, args.json).await;
+    }
+    let request = SetQuota { clear_names, clear_bytes, ..SetQuota::default() };
     change(client, args.paths, request, args.json).await
 }
 
@@ -103,8 +134,15 @@ async fn change(client: Client, paths: Vec<ClusterPath>, request: SetQuota, json
     show(&changed, json)
 }
 
-/// Shows directories, each with the limits that apply to it.
+/// Shows an owner, or directories, each with the limits that apply to it.
 pub async fn get(client: Client, args: Get) -> Result<()> {
+    if args.me {
+        return owners::get_own(&client, args.json).await;
+    }
+    if args.owner.is_given() {
+        return owners::get(&client, &args.owner, args.json).await;
+    }
+
     let mut rows: Vec<TreeUsage> = Vec::new();
     let mut objects = Vec::new();
     for path in &pattern::expand(&client, args.paths, false).await {
@@ -128,8 +166,12 @@ pub async fn get(client: Client, args: Get) -> Result<()> {
     show(&rows, false)
 }
 
-/// Lists the directories with limits, by their paths.
+/// Lists the directories with limits, by their paths, or the owners.
 pub async fn list(client: Client, args: List) -> Result<()> {
+    if args.owners {
+        return owners::list(&client, args.json).await;
+    }
+
     let mut trees = client.cluster().quotas(client.cred()).await?;
     trees.shared_sort_by(|a, b| a.path.cmp(&b.path));
     if trees.is_empty() && !args.json {
