@@ -7,8 +7,10 @@ use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_engine::data::ListReplicasReply;
 use cairn_engine::fs::{self, ChunkState, FsckNodeReply, Liveness};
+use cairn_proto::owner_quota::Audit;
 
 use super::findings::{Find, Found, Garbage};
+use crate::commands::status_text::counted;
 
 /// Maximum number of problems taken from one datanode, and from the records; the first ones show the cause.
 const MAX_PROBLEMS: usize = 1000;
@@ -156,6 +158,23 @@ pub async fn records(
         }
         from = page.next;
     }
+}
+
+/// Compares the totals of users and groups with a walk over all inodes.
+pub async fn owner_totals(client: &Client) -> Result<Vec<Found>> {
+    let mut audit = Audit::default();
+    while let Some(op) = audit.next_query() {
+        audit.record(client.cluster().query(client.cred(), op).await?)?;
+    }
+
+    if audit.skipped > 0 {
+        let owners = counted(audit.skipped, "owner");
+        client
+            .report
+            .note(format!("the totals of {owners} were not compared: files changed during the check"));
+    }
+    let problems = audit.problems.into_iter().take(MAX_PROBLEMS);
+    Ok(problems.map(|what| Found { find: Find::Record, chunk: 0, node: 0, what }).collect())
 }
 
 #[cfg(test)]
