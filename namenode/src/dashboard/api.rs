@@ -18,7 +18,7 @@ use super::history::Counters;
 use super::listing::{self, Order};
 use super::metrics::status;
 use super::owners::Owners;
-use super::{affected, gateways, restorable};
+use super::{affected, gateways, owner_quotas, restorable};
 use crate::membership::member::Member;
 use crate::replication::{FinishedCopy, HealthCounts};
 
@@ -59,6 +59,8 @@ pub enum ApiRequest {
     Traffic,
     /// The fullest quotas.
     Quotas,
+    /// The largest users and groups, and those that are over their limits.
+    Owners,
     /// The running gateways.
     Gateways,
     /// A page of snapshots, newest first.
@@ -121,6 +123,7 @@ fn value(member: &Member, cred: &Cred, request: &ApiRequest) -> Result<Value, Ap
         }
         ApiRequest::File { path, offset } => file(member, cred, path, *offset),
         ApiRequest::Quotas => quotas(member, cred),
+        ApiRequest::Owners => owner_quotas::list(member, cred),
         ApiRequest::Gateways => gateways::list(member),
         ApiRequest::Snapshots { after } => restorable::snapshots(member, cred, *after),
         ApiRequest::Trash { after } => restorable::trash(member, cred, *after),

@@ -13,6 +13,7 @@ pub(crate) mod history;
 pub(crate) mod last_disks;
 mod listing;
 mod metrics;
+mod owner_quotas;
 mod owners;
 pub mod relay;
 mod restorable;
@@ -94,6 +95,7 @@ fn parse_request(http_request: &HttpRequest) -> Option<ApiRequest> {
         "/api/disks" => Some(ApiRequest::Disks),
         "/api/traffic" => Some(ApiRequest::Traffic),
         "/api/quotas" => Some(ApiRequest::Quotas),
+        "/api/owners" => Some(ApiRequest::Owners),
         "/api/gateways" => Some(ApiRequest::Gateways),
         "/api/snapshots" => Some(ApiRequest::Snapshots { after: number("after").unwrap_or(0) }),
         "/api/trash" => Some(ApiRequest::Trash { after: number("after").unwrap_or(0) }),
@@ -373,9 +375,9 @@ mod tests {
     }
 
     #[test]
-    fn queries_with_file_names_are_answered_as_the_viewer() {
+    fn queries_with_file_names_or_the_usage_of_owners_are_answered_as_the_viewer() {
         let cred = Cred { uid: 7, gid: 7, groups: Vec::new() };
-        for path in ["/api/list", "/api/file", "/api/affected", "/api/snapshots", "/api/trash"] {
+        for path in ["/api/list", "/api/file", "/api/affected", "/api/snapshots", "/api/trash", "/api/owners"] {
             let request = parse_request(&without_query(path)).unwrap();
             assert_eq!(Viewer::Observer.admit(&request).unwrap_err().status, 403, "{path}");
             assert_eq!(Viewer::User(cred.clone()).admit(&request).unwrap(), cred, "{path}");

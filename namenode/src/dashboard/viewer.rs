@@ -38,6 +38,10 @@ impl Viewer {
                 Ok(Cred::root())
             }
             (Viewer::User(cred), _) => Ok(cred.clone()),
+            (Viewer::Observer, ApiRequest::Owners) => Err(ApiResponse::refusal(
+                403,
+                "the usage of users and groups is hidden; to see your own, run `cairn dashboard` with your certificate",
+            )),
             (Viewer::Observer, _) => Err(ApiResponse::refusal(
                 403,
                 "file names are hidden; to browse files, run `cairn dashboard` with a certificate that may use them",

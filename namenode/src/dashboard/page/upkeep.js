@@ -21,6 +21,21 @@ const quotas = new Table("quotas", {
   ],
 });
 
+function ownerCell(owner) {
+  const details = `${owner.kind} ${owner.id}${owner.default ? " · default limit" : ""}`;
+  return [make("span", "name", owner.name), make("span", "sub", details, ...(owner.over ? [" · ", flagged("over the limit", true)] : []))];
+}
+
+const owners = new Table("owners", {
+  identity: (owner) => `${owner.kind} ${owner.id}`, rows: 5, empty: "Nobody owns a file.",
+  columns: [
+    { title: "Owner", className: "text", key: (owner) => owner.name, cell: ownerCell },
+    // By amount, since most owners may have no limit.
+    { ...limit("Space", "bytes", bytes), key: (owner) => owner.bytes },
+    { ...limit("Inodes", "inodes", number), key: (owner) => owner.inodes },
+  ],
+});
+
 const certificates = new Table("certificates", {
   identity: (one) => one.holder, rows: 5, empty: "TLS is off.",
   columns: [
@@ -63,4 +78,10 @@ export function update(status) {
 poll("upkeep", "quotas", 10e3, (answer, error) => {
   quotas.update(answer?.quotas ?? [], error);
   set("quotas-total", !answer ? "" : answer.quotas.length < answer.all ? `the ${number(answer.quotas.length)} fullest of ${number(answer.all)}` : counted(answer.all, "quota"));
+});
+
+poll("upkeep", "owners", 10e3, (answer, error) => {
+  owners.update(answer?.owners ?? [], error);
+  const notes = [answer?.all_over > 0 && `${number(answer.all_over)} over the limit`, answer?.counting && "still counting: the totals may be too low"];
+  set("owners-total", notes.filter(Boolean).join("; "));
 });

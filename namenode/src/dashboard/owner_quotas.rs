@@ -1,0 +1,73 @@
+//! The totals and limits of users and groups, as far as the viewer may know them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use cairn_proto::fs::owner::Id;
+use cairn_proto::fs::{Cred, ListOwners, Owner, OwnerUsage, answer, query};
+use cairn_proto::limits::LEVEL_0_6;
+use cairn_proto::sort::SharedSort;
+use serde_json::{Value, json};
+
+use super::api::{ApiResponse, ask, unreadable};
+use super::metrics::status;
+use super::owners::Owners;
+use crate::membership::member::Member;
+
+/// The owners that a viewer gets.
+struct Selection {
+    owners: Vec<OwnerUsage>,
+    /// Number of owners that are over their limits, also those that are not listed.
+    all_over: u64,
+    is_counting: bool,
+}
+
+/// Answers with the owners that are over their limits, then the largest. A user gets only their own uid and groups.
+pub fn list(member: &Member, cred: &Cred) -> Result<Value, ApiResponse> {
+    let stats = status(member).and_then(|status| status.fs).ok_or_else(unreadable)?;
+    if stats.feature_level < LEVEL_0_6 {
+        let why = "users and groups are not counted yet; run `cairn admin finalize-upgrade`";
+        return Err(ApiResponse::refusal(501, why));
+    }
+
+    let Selection { mut owners, all_over, is_counting } =
+        if cred.uid == 0 { of_cluster(member)? } else { of_user(member, cred)? };
+    owners.shared_sort_by_key(|usage| (usage.over().is_none(), Reverse(usage.bytes), usage.owner));
+    owners.dedup_by_key(|usage| usage.owner);
+
+    let mut names = Owners::load(member);
+    let owners = Vec::from_iter(owners.iter().filter_map(|usage| describe(usage, &mut names)));
+    Ok(json!({ "owners": owners, "all_over": all_over, "counting": is_counting }))
+}
+
+fn of_cluster(member: &Member) -> Result<Selection, ApiResponse> {
+    let overview = member.owner_quotas.overview(member).map_err(|_| unreadable())?;
+    let owners = [&overview.over[..], &overview.largest[..]].concat();
+    Ok(Selection { owners, all_over: overview.all_over, is_counting: overview.is_counting })
+}
+
+fn of_user(member: &Member, cred: &Cred) -> Result<Selection, ApiResponse> {
+    let groups = BTreeSet::from_iter(cred.groups.iter().chain([&cred.gid]).copied().map(Owner::group));
+    let owners = [Owner::user(cred.uid)].into_iter().chain(groups).collect();
+    let request = ListOwners { owners, ..ListOwners::default() };
+    let answer::Result::Owners(list) = ask(member, cred, query::Op::ListOwners(request))? else {
+        return Err(unreadable());
+    };
+
+    let all_over = list.owners.iter().filter_map(OwnerUsage::over).count() as u64;
+    Ok(Selection { owners: list.owners, all_over, is_counting: list.is_counting })
+}
+
+fn describe(usage: &OwnerUsage, names: &mut Owners) -> Option<Value> {
+    let (kind, id, name) = match usage.owner?.id? {
+        Id::Uid(uid) => ("user", uid, names.user(uid)),
+        Id::Gid(gid) => ("group", gid, names.group(gid)),
+        Id::DefaultUser(_) => return None,
+    };
+    let limit = usage.limit.unwrap_or_default();
+    Some(json!({
+        "kind": kind, "id": id, "name": name, "bytes": usage.bytes, "inodes": usage.inodes,
+        "max_bytes": limit.max_bytes, "max_inodes": limit.max_inodes, "default": usage.is_default,
+        "over": usage.over().is_some(),
+    }))
+}
