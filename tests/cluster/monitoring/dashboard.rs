@@ -20,13 +20,13 @@ const DESKTOP: (u32, u32) = (1200, 1020);
 const PHONE: (u32, u32) = (375, 1400);
 
 /// Opens a page by its tab.
-fn visit(page: &mut Browser, tab: &str) {
+pub fn visit(page: &mut Browser, tab: &str) {
     page.click("#pages a", tab);
     page.wait_for("#pages [aria-current=page]", |current| current == [tab]);
 }
 
 /// Runs `cairn dashboard`, and opens its address.
-fn open_relay(page: &mut Browser, cluster: &Cluster, args: &[&str]) -> Killed {
+pub fn open_relay(page: &mut Browser, cluster: &Cluster, args: &[&str]) -> Killed {
     let mut command = cluster.command(&["dashboard", "--no-browser"]);
     let mut relay = Killed(command.args(args).stdout(Stdio::piped()).spawn().unwrap());
     let url = BufReader::new(relay.0.stdout.take().unwrap()).lines().next().expect("an address").unwrap();

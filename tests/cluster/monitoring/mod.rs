@@ -1,6 +1,6 @@
 //! What a cluster says about itself: status, checks, metrics, traces and notifications.
 
-mod dashboard;
+pub mod dashboard;
 mod doctor;
 mod events;
 mod fsck;

@@ -7,5 +7,7 @@ mod erasure_coding;
 mod fill_and_empty;
 mod full_disks;
 pub mod overdraft;
+mod owner_quota_doors;
+mod owner_quotas;
 mod quotas;
 pub mod storage_classes;

@@ -2,7 +2,7 @@
 //!
 //! `tests/fixtures/released/` has these clusters, each with the list of what was in it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -101,6 +101,8 @@ fn finalize(cluster: &Cluster, level: u32, directory: u64) {
     let nodes = ["namenodes", "datanodes"].map(|role| status[role].as_array().unwrap().len());
     assert_eq!(metrics(leader).keys().filter(is_version).count(), nodes[0] + nodes[1]);
 
+    check_owner_quotas_are_refused(cluster);
+
     let printed = cluster.ok(&["admin", "finalize-upgrade"]);
     assert_eq!(printed, format!("upgrade finalized: feature level {FEATURE_LEVEL}, was {level}\n"));
     assert!(cluster.ok(&["admin", "finalize-upgrade"]).starts_with("nothing to finalize"));
@@ -109,6 +111,51 @@ fn finalize(cluster: &Cluster, level: u32, directory: u64) {
     cluster.wait_for("a directory that no release opens", |_| {
         directory_version(cluster, "nn1") == DIRECTORY_VERSION
     });
+    check_owner_totals(cluster);
+}
+
+/// Checks that the commands for users and groups name the upgrade that they wait for.
+pub fn check_owner_quotas_are_refused(cluster: &Cluster) {
+    for line in ["quota set --user 1000 --bytes 1", "quota get --me", "quota ls --owners"] {
+        let refusal = cluster.fails(&Vec::from_iter(line.split(' ')));
+        assert!(refusal.contains("0.6.0") && refusal.contains("finalize-upgrade"), "{line}: {refusal}");
+    }
+}
+
+/// Returns the bytes and inodes of each owner, such as `user 7`, from a walk over all names.
+fn walked_totals(cluster: &Cluster) -> BTreeMap<String, [u64; 2]> {
+    // It enters the cluster's own directories only if they are named. The earliest releases lack them.
+    let paths = cluster.run(&["find", "/", "/.trash", "/.s3", "-print0"]).stdout;
+    let paths = paths.split(|byte| *byte == 0).filter(|path| !path.is_empty()).map(OsStr::from_bytes);
+    let listed = cluster.command(&["stat", "-c", "%i %u %g %b"]).args(paths).output().unwrap();
+    assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
+
+    // The names of one inode have equal lines.
+    let mut totals = BTreeMap::<String, [u64; 2]>::new();
+    for line in BTreeSet::from_iter(String::from_utf8(listed.stdout).unwrap().lines()) {
+        let [_, uid, gid, bytes] = Vec::from_iter(line.split(' '))[..] else { panic!("{line}") };
+        for owner in [format!("user {uid}"), format!("group {gid}")] {
+            let total = totals.entry(owner).or_default();
+            *total = [total[0] + bytes.parse::<u64>().unwrap(), total[1] + 1];
+        }
+    }
+    totals
+}
+
+/// Waits for the count of the stored inodes, and compares its totals with a walk.
+fn check_owner_totals(cluster: &Cluster) {
+    let json = |args: &[&str]| serde_json::from_slice::<Value>(&cluster.run(args).stdout).unwrap();
+    cluster.wait_for("the count", |_| json(&["quota", "get", "--me", "--json"])[0]["counting"] == false);
+
+    let mut counted = BTreeMap::new();
+    for row in json(&["quota", "ls", "--owners", "--json"]).as_array().unwrap() {
+        assert_eq!(row["max_bytes"], Value::Null, "the refused limit was stored");
+        let owner = format!("{} {}", row["kind"].as_str().unwrap(), row["id"]);
+        counted.insert(owner, ["bytes", "inodes"].map(|key| row[key].as_u64().unwrap()));
+    }
+    assert!(counted.len() >= 4, "each stored cluster has a user and a group besides root: {counted:?}");
+    assert_eq!(counted, walked_totals(cluster));
+    assert_eq!(json(&["fsck", "/", "--json"])["records"], Value::Array(Vec::new()));
 }
 
 #[test]

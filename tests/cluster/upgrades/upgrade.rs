@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::support::one_mount::can_mount;
 use crate::support::{Cluster, all_reachable, digests, make_tree, text};
+use crate::upgrades::released::check_owner_quotas_are_refused;
 use crate::upgrades::rolling::under_load;
 
 /// Format version of a namenode's directory after the upgrade is finalized.
@@ -121,6 +122,7 @@ fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_final
     let cluster = Cluster::up_by(&old, &["--namenodes", "3", "--datanodes", "4", "--mount", text(&point)]);
     let mut mixed = Mixed { cluster, old: old.clone(), new: new.clone(), level: Value::Null, rounds: 0 };
     mixed.exchange();
+    check_owner_quotas_are_refused(&mixed.cluster);
     mixed.level = mixed.cluster.status().unwrap()["feature_level"].clone();
     let printed =
         String::from_utf8(mixed.cluster.command_of(&old, &["--version"]).output().unwrap().stdout).unwrap();
