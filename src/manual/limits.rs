@@ -37,6 +37,7 @@ fn page() -> String {
         spans_at_most = count(2 * client.uncommitted_pieces),
         layouts = bytes(client.layout_bytes),
         pending_atimes = count(MAX_PENDING_ATIMES),
+        owners_over_quota = count(limits::MAX_OWNERS_OVER_QUOTA),
         user_limits = count(limits::MAX_USER_LIMITS),
         user_bytes = bytes(limits::MIN_USER_BYTES_PER_SECOND as usize),
         user_wait = limits::MAX_PACE_WAIT_MS / 1000,
