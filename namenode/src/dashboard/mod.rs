@@ -377,7 +377,8 @@ mod tests {
     #[test]
     fn queries_with_file_names_or_the_usage_of_owners_are_answered_as_the_viewer() {
         let cred = Cred { uid: 7, gid: 7, groups: Vec::new() };
-        for path in ["/api/list", "/api/file", "/api/affected", "/api/snapshots", "/api/trash", "/api/owners"] {
+        for path in ["/api/list", "/api/file", "/api/affected", "/api/snapshots", "/api/trash", "/api/owners"]
+        {
             let request = parse_request(&without_query(path)).unwrap();
             assert_eq!(Viewer::Observer.admit(&request).unwrap_err().status, 403, "{path}");
             assert_eq!(Viewer::User(cred.clone()).admit(&request).unwrap(), cred, "{path}");
