@@ -360,10 +360,6 @@ impl Writes {
         let Some(handle) = self.files.open.get(number) else { return };
         let inode = handle.file.inode();
         handle.file.note_released();
-        // Ganesha's descriptors come and go while its client has the file open.
-        if !self.options.ganesha && handle.entry.get().regrowth_size.is_some() {
-            handle.file.end_regrowth();
-        }
         self.losses.release_loss(&handle);
         self.files.open.remove(number);
         self.files.programs.lock().close(inode, number);

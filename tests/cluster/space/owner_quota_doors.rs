@@ -113,8 +113,11 @@ fn saves_on_a_mount_leave_the_old_or_the_new_content() {
         assert!(vim("wq!").status.success());
         assert!(stored() == lines('a', length + LINE_BYTES), "{name} after a forced save");
 
-        let saves =
-            [('b', format!("> {name}")), ('c', format!("| {{ truncate -s 0 {name}; cat >> {name}; }}"))];
+        let saves = [
+            ('b', format!("> {name}")),
+            ('c', format!("| {{ truncate -s 0 {name}; cat >> {name}; }}")),
+            ('e', format!("| {{ head -c 10 > {name}; cat >> {name}; }}")),
+        ];
         for (more, (letter, redirection)) in (2..).zip(saves) {
             let (line, length) = (lines(letter, LINE_BYTES), length + more * LINE_BYTES);
             let saved =
@@ -138,7 +141,7 @@ fn saves_on_a_mount_leave_the_old_or_the_new_content() {
     let other = shell(BOB, &directory, &format!("head -c {BEYOND_FREE} /dev/zero > of-bob"));
     assert!(other.status.success(), "{other:?}");
 
-    // A successor of the mount lets a save go on, which ends with its descriptor.
+    // A successor of the mount lets a save go on, but not without a bound.
     let (ballast, new) = (directory.join("ballast"), lines('d', BEYOND_FREE));
     let saving = open(&ballast);
     saving.set_len(0).unwrap();
@@ -147,7 +150,7 @@ fn saves_on_a_mount_leave_the_old_or_the_new_content() {
     saving.write_all_at(new.as_bytes(), 0).unwrap();
     drop(saving);
     assert!(cluster.ok(&["cat", "/w/ballast"]) == new);
-    wait_until("the end of the save", || refuses_growth(&ballast));
+    assert_eq!(open(&ballast).write_all_at(b"x", 1 << 30).unwrap_err().kind(), ErrorKind::QuotaExceeded);
     open(&ballast).write_all_at(b"an overwrite adds nothing", BEYOND_FREE as u64 - 100).unwrap();
 
     assert!(shell(ANNA, &directory, "rm large ballast").status.success());

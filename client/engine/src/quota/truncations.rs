@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 /// Size below which a file needs no record: the bytes that any file may have leave it room enough.
 const MIN_RECORDED_BYTES: u64 = 1 << 20;
-/// Time for which a record without a descriptor waits for the next write. An NFS server, or a program that truncates by path,
-/// writes through another descriptor.
+/// Time for which a record without a descriptor waits for the next write. An NFS server, a program that truncates by path,
+/// and a script that saves with `>` and then `>>` write through another descriptor.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Number of records below which expired ones are not swept.
 const MIN_SWEEP: usize = 64;
@@ -89,14 +89,6 @@ impl Truncations {
         }
         is_admitted
     }
-
-    /// Removes the record of a file, if this descriptor has it.
-    pub(crate) fn end(&self, inode: u64, holder: &Holder) {
-        let mut table = self.0.lock();
-        if table.by_inode.get(&inode).is_some_and(|it| it.holder.as_ptr() == Arc::as_ptr(&holder.0)) {
-            table.by_inode.remove(&inode);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -127,13 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn the_late_close_of_a_save_does_not_end_the_next_one() {
-        let (truncations, first, second) = (Truncations::default(), Holder::default(), Holder::default());
-        truncations.record(7, 100, &first);
-        truncations.record(7, 50, &second);
-        truncations.end(7, &first);
+    fn a_second_truncation_keeps_what_the_first_allows() {
+        let (truncations, holder) = (Truncations::default(), Holder::default());
+        truncations.record(7, 100, &holder);
+        truncations.record(7, 50, &holder);
+
         assert!(truncations.admit(7, 100));
-        truncations.end(7, &second);
-        assert!(!truncations.admit(7, 1));
     }
 }

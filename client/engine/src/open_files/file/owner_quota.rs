@@ -38,15 +38,4 @@ impl File {
     pub fn hold_regrowth(&self) -> Option<u64> {
         self.inode.client.truncations.hold(self.inode(), &self.descriptor.holder)
     }
-
-    /// Ends the regrowth at the last close of its descriptor. If that has written nothing, the content is still to come.
-    pub fn end_regrowth(&self) {
-        let has_written = {
-            let state = self.inode.state();
-            state.last_write.is_by(self.descriptor.number) && state.shown().size > 0
-        };
-        if has_written {
-            self.inode.client.truncations.end(self.inode(), &self.descriptor.holder);
-        }
-    }
 }

@@ -96,7 +96,7 @@ async fn an_allocation_holds_no_room_of_an_owner() {
 }
 
 #[tokio::test]
-async fn a_truncated_file_regains_its_size_and_a_margin_until_its_writer_is_closed() {
+async fn a_truncated_file_regains_its_size_and_a_margin_also_after_its_writer_is_closed() {
     let (_group, _datanodes, _cluster, file) = file_over_quota(LARGE).await;
     file.truncate(0).await.unwrap();
     // A shell closes a duplicate of the descriptor first.
@@ -105,8 +105,7 @@ async fn a_truncated_file_regains_its_size_and_a_margin_until_its_writer_is_clos
     assert!(refuser(&file, LARGE + FREE_FILE_BYTES + 1).await.is_some());
 
     file.flush().await.unwrap();
-    file.end_regrowth();
-    assert!(refuser(&file.reopened(), LARGE).await.is_some());
+    assert_eq!(refuser(&file.reopened(), LARGE).await, None);
 }
 
 #[tokio::test]
@@ -115,7 +114,6 @@ async fn a_truncation_without_a_write_serves_the_next_descriptor() {
         let (_group, _datanodes, cluster, file) = file_over_quota(LARGE).await;
         if way == "descriptor" {
             file.truncate(0).await.unwrap();
-            file.end_regrowth();
         }
         drop(file);
         let name = at(ROOT_INODE, "f");
