@@ -147,14 +147,19 @@ fn check_owner_totals(cluster: &Cluster) {
     let json = |args: &[&str]| serde_json::from_slice::<Value>(&cluster.run(args).stdout).unwrap();
     cluster.wait_for("the count", |_| json(&["quota", "get", "--me", "--json"])[0]["counting"] == false);
 
-    let mut counted = BTreeMap::new();
-    for row in json(&["quota", "ls", "--owners", "--json"]).as_array().unwrap() {
-        assert_eq!(row["max_bytes"], Value::Null, "the refused limit was stored");
-        let owner = format!("{} {}", row["kind"].as_str().unwrap(), row["id"]);
-        counted.insert(owner, ["bytes", "inodes"].map(|key| row[key].as_u64().unwrap()));
-    }
-    assert!(counted.len() >= 4, "each stored cluster has a user and a group besides root: {counted:?}");
-    assert_eq!(counted, walked_totals(cluster));
+    let counted = || {
+        let mut counted = BTreeMap::new();
+        for row in json(&["quota", "ls", "--owners", "--json"]).as_array().unwrap() {
+            assert_eq!(row["max_bytes"], Value::Null, "the refused limit was stored");
+            let owner = format!("{} {}", row["kind"].as_str().unwrap(), row["id"]);
+            counted.insert(owner, ["bytes", "inodes"].map(|key| row[key].as_u64().unwrap()));
+        }
+        counted
+    };
+    assert!(counted().len() >= 4, "each stored cluster has a user and a group besides root");
+
+    // A file that the mount has read and removed counts until the mount reports its close.
+    cluster.wait_for("totals that equal a walk", |_| counted() == walked_totals(cluster));
     assert_eq!(json(&["fsck", "/", "--json"])["records"], Value::Array(Vec::new()));
 }
 
