@@ -102,10 +102,11 @@ fn saves_on_a_mount_leave_the_old_or_the_new_content() {
 
     for (name, length) in [("small", SMALL), ("large", LARGE)] {
         let stored = || cluster.ok(&["cat", &format!("/w/{name}")]);
-        // Each save adds a line. Without `!`, vim gives up if it cannot make its backup.
+        // Each save adds a line. Without `!`, vim gives up if it cannot make its backup. Its swap file would go to
+        // /var/tmp, which other runs share.
         let vim = |write: &str| {
             let script =
-                format!("vim -Nu NONE -i NONE -es -c 'set backupskip=' -c '$t$' -c '{write}' {name}");
+                format!("vim -n -Nu NONE -i NONE -es -c 'set backupskip=' -c '$t$' -c '{write}' {name}");
             shell(ANNA, &directory, &script)
         };
         assert!(!vim("wq").status.success());
