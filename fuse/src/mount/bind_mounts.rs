@@ -37,7 +37,7 @@ pub(crate) async fn follow(mount: Weak<MountState>) {
             continue;
         }
 
-        let opened = open_all(&mount.cluster, find(&mount.device, &mount.fixed).await).await;
+        let opened = open_all(&mount.parts.cluster, find(&mount.parts.device, &mount.fixed).await).await;
         is_current = opened.is_ok();
         match opened {
             Ok(files) => *mount.bound_files.lock() = files,

@@ -41,21 +41,21 @@ pub(crate) async fn release_deferred_locks(mount: Weak<MountState>) {
     loop {
         next_tick(CHECK_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        mount.locking.release_deferred().await;
+        mount.parts.locking.release_deferred().await;
     }
 }
 
 /// Forgets the users of files that have ended, before other processes get their ids.
 pub(crate) async fn forget_ended_processes(mount: Weak<MountState>) {
     let has_ended = |process| !crate::callers::proc::has_thread(process, process);
-    while mount.upgrade().map(|mount| mount.files.programs.lock().forget_ended(has_ended)).is_some() {
+    while mount.upgrade().map(|mount| mount.parts.files.programs.lock().forget_ended(has_ended)).is_some() {
         next_tick(CHECK_INTERVAL).await;
     }
 }
 
 /// Lets the record of the kernel's names age.
 pub(crate) async fn age_dentries(mount: Weak<MountState>) {
-    while mount.upgrade().map(|mount| mount.cache.dentries.tick()).is_some() {
+    while mount.upgrade().map(|mount| mount.parts.cache.dentries.tick()).is_some() {
         tokio::time::sleep(TICK).await;
     }
 }
@@ -68,14 +68,14 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         next_tick(if has_leases { FOLLOW_INTERVAL.0 } else { FOLLOW_INTERVAL.1 }).await;
         let Some(mount) = mount.upgrade() else { return };
         refreshing.retain(|_, task| !task.is_finished());
-        let handles = mount.files.open.all().into_iter().filter(|handle| handle.readable);
+        let handles = mount.parts.files.open.all().into_iter().filter(|handle| handle.readable);
         let mut inodes: Vec<u64> = handles.map(|handle| handle.file.inode()).collect();
         inodes.sort_unstable();
         inodes.dedup();
         inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
         let deadline = Instant::now() + PROMPT_CHECK;
         for inode in inodes {
-            let Some(open) = mount.cluster.opened(inode) else { continue };
+            let Some(open) = mount.parts.cluster.opened(inode) else { continue };
             let mut check = Box::pin(check_open_file(mount.clone(), open));
             let checked = match timeout_at(deadline, &mut check).await {
                 Ok(None) => continue,
@@ -86,7 +86,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
             let refresh = async move {
                 match if let Some(outdated) = checked { outdated } else { check.await } {
                     Some(Outdated::Holes(range)) => drop_holes(&mount, inode, range).await,
-                    Some(Outdated::Pages) => mount.pages.refresh_changed_pages(inode).await,
+                    Some(Outdated::Pages) => mount.parts.pages.refresh_changed_pages(inode).await,
                     None => {}
                 }
             };
@@ -103,26 +103,28 @@ enum Outdated {
 
 /// Takes back the holes that the kernel got before the quota was overdrawn. Changed pages are stored.
 async fn drop_holes(mount: &MountState, inode: u64, range: Range<u64>) {
-    if let Err(error) = mount.pages.invalidate_pages(inode, range).await {
+    if let Err(error) = mount.parts.pages.invalidate_pages(inode, range).await {
         tracing::warn!(inode, %error, "cached holes not dropped; mappings can exceed the quota by their size");
     }
 }
 
 async fn check_open_file(mount: Arc<MountState>, open: File) -> Option<Outdated> {
     let inode = open.inode();
-    if !mount.cluster.is_own(inode)
-        && let Err(error) = mount.cluster.learn_committed(&open).await
+    if !mount.parts.cluster.is_own(inode)
+        && let Err(error) = mount.parts.cluster.learn_committed(&open).await
     {
         tracing::debug!(inode, %error, "cannot check an open file for changes");
     }
 
-    if mount.cache.get(inode, Inode::is_mappable) {
-        let are_refused = open.has_refused_holes(mount.cache.get(inode, Inode::is_mapped)).await;
-        if let Decision::DropPages(range) = mount.cache.decide(inode, Event::HolesChecked { are_refused }) {
+    if mount.parts.cache.get(inode, Inode::is_mappable) {
+        let are_refused = open.has_refused_holes(mount.parts.cache.get(inode, Inode::is_mapped)).await;
+        if let Decision::DropPages(range) =
+            mount.parts.cache.decide(inode, Event::HolesChecked { are_refused })
+        {
             return Some(Outdated::Holes(range));
         }
     }
-    mount.pages.has_changed_pages(inode).then_some(Outdated::Pages)
+    mount.parts.pages.has_changed_pages(inode).then_some(Outdated::Pages)
 }
 
 /// Reports access times.
@@ -130,7 +132,7 @@ pub(crate) async fn report_atimes(mount: Weak<MountState>) {
     loop {
         tokio::time::sleep(ATIME_REPORT_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        mount.attrs.report_atimes().await;
+        mount.parts.attrs.report_atimes().await;
     }
 }
 
@@ -140,15 +142,15 @@ pub(crate) async fn release_ending_programs(mount: Weak<MountState>) {
         next_tick(ENDING_CHECK_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
 
-        let cluster = &mount.cluster;
+        let cluster = &mount.parts.cluster;
         let contact = Contact {
             silence: cluster.silent_for(),
             lease: cluster.session_lease(),
             recovery: cluster.recovery(),
         };
-        for (unique, errno) in mount.requests.interrupts.abort_for_ending(contact) {
+        for (unique, errno) in mount.parts.requests.interrupts.abort_for_ending(contact) {
             tracing::info!(unique, "request aborted: its program is ending, or may be");
-            mount.device.answer(unique, Err(errno));
+            mount.parts.device.answer(unique, Err(errno));
         }
     }
 }
@@ -158,13 +160,13 @@ pub(crate) async fn abort_overdue_requests(mount: Weak<MountState>, within: Dura
     loop {
         next_tick(CHECK_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        for unique in mount.requests.interrupts.abort_overdue(within) {
+        for unique in mount.parts.requests.interrupts.abort_overdue(within) {
             tracing::warn!(
                 unique,
                 "request aborted after {} s, before the kernel ends the mount; raise fs.fuse.max_request_timeout",
                 within.as_secs()
             );
-            mount.device.answer(unique, Err(libc::ETIMEDOUT));
+            mount.parts.device.answer(unique, Err(libc::ETIMEDOUT));
         }
     }
 }

@@ -24,8 +24,8 @@ impl StatusSource for HttpStatus {
 impl MetricsSource for HttpStatus {
     fn metrics(&self, page: &mut MetricsWriter<'_>) {
         let Some(mount) = self.mount.upgrade() else { return };
-        mount.requests.metrics.write(page);
-        let done = mount.cluster.metrics();
+        mount.parts.requests.metrics.write(page);
+        let done = mount.parts.cluster.metrics();
         page.counter(
             "cairn_client_read_bytes",
             "Bytes received from datanodes and verified",

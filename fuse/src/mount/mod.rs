@@ -142,11 +142,11 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
     cairn_host::spawn(forget_ended_processes(Arc::downgrade(&mount)));
     cairn_host::spawn(release_ending_programs(Arc::downgrade(&mount)));
     cairn_host::spawn(age_dentries(Arc::downgrade(&mount)));
-    cairn_host::spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
+    cairn_host::spawn(follow_open_files(Arc::downgrade(&mount), mount.parts.cluster.uses_leases()));
     cairn_host::spawn(report_atimes(Arc::downgrade(&mount)));
     cairn_host::spawn(Waits(Arc::downgrade(&mount)).log());
-    if let Some(within) = mount.requests.timeout.max_duration() {
-        mount.requests.timeout.warn_if_below(mount.cluster.operation_timeout());
+    if let Some(within) = mount.parts.requests.timeout.max_duration() {
+        mount.parts.requests.timeout.warn_if_below(mount.parts.cluster.operation_timeout());
         cairn_host::spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
     }
     mount
@@ -155,8 +155,8 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
 /// Starts the threads that read the kernel's requests, and the task that follows its table of mounts.
 pub(crate) fn start_threads(mount: Arc<MountState>) -> Result<MountHandle> {
     let runtime = Handle::current();
-    let (mount_point, weak) = (mount.options.mount_point.clone(), Arc::downgrade(&mount));
-    let last_paths = mount.last_paths.clone();
+    let (mount_point, weak) = (mount.parts.options.mount_point.clone(), Arc::downgrade(&mount));
+    let last_paths = mount.parts.last_paths.clone();
     cairn_host::spawn(bind_mounts::follow(weak.clone()));
     let end = Arc::<SessionEnd>::default();
     let ended = end.clone();
@@ -196,7 +196,7 @@ fn serve(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
     let run = || dispatch::run(mount, runtime);
     thread::scope(|scope| {
         let start = |_| thread::Builder::new().name("cairn-mount".into()).spawn_scoped(scope, run);
-        let others: Vec<_> = (1..mount.options.threads).map(start).collect();
+        let others: Vec<_> = (1..mount.parts.options.threads).map(start).collect();
         let served = run();
         let panicked = |_| Err(io::Error::other("a thread has panicked"));
         others.into_iter().try_for_each(|thread| thread?.join().unwrap_or_else(panicked)).and(served)
@@ -276,7 +276,9 @@ impl MountHandle {
     /// Returns the mount until the kernel has ended it. Its last writes can take minutes longer, during which another mount
     /// may get its path and its device number.
     fn connected(&self) -> Option<Arc<MountState>> {
-        self.mount.upgrade().filter(|mount| !self.ended.is_set() && !mount.device.kernel.is_disconnected())
+        self.mount
+            .upgrade()
+            .filter(|mount| !self.ended.is_set() && !mount.parts.device.kernel.is_disconnected())
     }
 
     /// Returns the files that a keeper has to have, so that the mount outlives this process.
@@ -312,7 +314,7 @@ impl MountHandle {
     /// From now on, a `close` or a change of names or attributes returns only when it is applied, also in a delegated directory.
     pub fn write_through(&self) {
         if let Some(mount) = self.mount.upgrade() {
-            mount.activity.writes_through.store(true, Ordering::Release);
+            mount.parts.activity.writes_through.store(true, Ordering::Release);
         }
     }
 
@@ -330,8 +332,8 @@ impl MountHandle {
     /// between two calls that return the same number.
     pub fn requests_if_closed(&self) -> Option<u64> {
         let mount = self.mount.upgrade()?;
-        (mount.files.open.all().is_empty() && mount.ops.directories.open.all().is_empty())
-            .then(|| mount.requests.metrics.count())
+        (mount.parts.files.open.all().is_empty() && mount.ops.directories.open.all().is_empty())
+            .then(|| mount.parts.requests.metrics.count())
     }
 
     /// Waits until the mount is unmounted, by any process, and all writes are committed.

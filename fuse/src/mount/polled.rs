@@ -43,8 +43,8 @@ impl PolledMount {
 
     /// Begins the next request. False: there is none, or the mount is leaving.
     pub fn poll(&self, buffer: &mut [u8]) -> io::Result<bool> {
-        if !self.0.requests.readers.is_paused()
-            && let Received::Request(message) = self.0.device.receive(buffer)?
+        if !self.0.parts.requests.readers.is_paused()
+            && let Received::Request(message) = self.0.parts.device.receive(buffer)?
         {
             return dispatch::accept(&self.0, &Handle::current(), message).map(|()| true);
         }
@@ -53,7 +53,7 @@ impl PolledMount {
 
     /// Returns the ledger, for [`Inheritance::new`].
     pub fn ledger(&self) -> io::Result<File> {
-        Ok(self.0.ledger.file().try_clone_to_owned()?.into())
+        Ok(self.0.parts.ledger.file().try_clone_to_owned()?.into())
     }
 
     /// As [`crate::MountHandle::leave`].

@@ -25,21 +25,7 @@ use crate::options::MountOptions;
 pub(crate) struct MountState {
     /// What was fixed when the kernel mounted.
     pub fixed: MountEntry,
-    pub cluster: Cluster,
-    pub options: Arc<MountOptions>,
-    pub device: Arc<Device>,
-    pub ledger: Arc<Ledger>,
-    pub requests: Arc<Requests>,
-    pub activity: Arc<Activity>,
-    pub files: Arc<OpenFiles>,
-    pub cache: Arc<KernelCache>,
-    pub last_paths: Arc<LastPaths>,
-    pub attrs: Arc<KnownAttrs>,
-    pub pages: Arc<PageCache>,
-    pub replies: Arc<Replies>,
-    pub losses: Arc<Losses>,
-    pub locks: Arc<Locks>,
-    pub locking: Arc<Locking>,
+    pub parts: Parts,
     pub ops: Operations,
     /// See [`crate::mount::bind_mounts`].
     pub bound_files: Mutex<Vec<Handle>>,
@@ -62,41 +48,29 @@ impl MountState {
         let mount = Arc::new(MountState {
             fixed: fixed.clone(),
             ops: Operations::new(&parts),
-            cluster: parts.cluster,
-            options: parts.options,
-            device: parts.device,
-            ledger: parts.ledger,
-            requests: parts.requests,
-            activity: parts.activity,
-            files: parts.files,
-            cache: parts.cache,
-            last_paths: parts.last_paths,
-            attrs: parts.attrs,
-            pages: parts.pages,
-            replies: parts.replies,
-            losses: parts.losses,
-            locks: parts.locks,
-            locking: parts.locking,
+            parts,
             bound_files: Mutex::default(),
         });
 
         mount.record_new_sessions();
-        mount.locking.observe_cluster();
+        mount.parts.locking.observe_cluster();
         mount
     }
 
     /// Commits all uncommitted writes. Errors are logged; the unmount still reports lost writes.
     pub(crate) async fn flush_all(&self) {
-        self.cluster.release_files().await;
-        self.attrs.report_atimes().await;
-        if let Err(error) = self.cluster.write_back().await {
+        self.parts.cluster.release_files().await;
+        self.parts.attrs.report_atimes().await;
+        if let Err(error) = self.parts.cluster.write_back().await {
             tracing::error!(%error, "write-back failed: the latest writes are not committed");
         }
     }
 
     /// Whether no inode is open, and no close, access time or delegated operation is pending.
     pub(crate) fn is_idle(&self) -> bool {
-        !self.cluster.keeps_files() && self.attrs.atimes.is_empty() && self.cluster.is_flushed()
+        !self.parts.cluster.keeps_files()
+            && self.parts.attrs.atimes.is_empty()
+            && self.parts.cluster.is_flushed()
     }
 }
 

@@ -39,8 +39,8 @@ impl Waits {
     /// Returns the longest wait of a program's call or of a call to the leader, unless it is short.
     pub fn longest(&self) -> Option<Wait> {
         let mount = self.0.upgrade()?;
-        let length = mount.requests.interrupts.longest_wait().max(mount.cluster.silent_for());
-        (length >= MIN_TOLD).then(|| Wait { length, cause: mount.cluster.wait_cause() })
+        let length = mount.parts.requests.interrupts.longest_wait().max(mount.parts.cluster.silent_for());
+        (length >= MIN_TOLD).then(|| Wait { length, cause: mount.parts.cluster.wait_cause() })
     }
 
     /// Logs long waits for as long as the mount exists.

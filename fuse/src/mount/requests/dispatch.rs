@@ -41,13 +41,13 @@ impl Unanswered {
     fn answer(&mut self) {
         let result = std::mem::replace(&mut self.result, Ok(Reply::Empty)).map(Reply::encode);
         let mut errno = result.as_ref().err().copied().unwrap_or(0);
-        if self.mount.options.ganesha {
+        if self.mount.parts.options.ganesha {
             errno =
                 for_ganesha(OP_NAMES.get(self.header.opcode as usize).copied().unwrap_or_default(), errno);
         }
         // Before the reply, so that a program finds its own call in the metrics.
-        self.mount.requests.metrics.answered(self.header.opcode, errno, self.since.elapsed());
-        self.mount.device.answer(self.header.unique, result.as_deref().map_err(|_| errno));
+        self.mount.parts.requests.metrics.answered(self.header.opcode, errno, self.since.elapsed());
+        self.mount.parts.device.answer(self.header.unique, result.as_deref().map_err(|_| errno));
     }
 }
 
@@ -55,13 +55,13 @@ impl Drop for Unanswered {
     fn drop(&mut self) {
         match &self.lock_wait {
             Some((message, signal)) if signal.is_passing() && matches!(self.result, Err(libc::EINTR)) => {
-                if !self.mount.activity.pass_on(message) {
+                if !self.mount.parts.activity.pass_on(message) {
                     begin_again(&self.mount, &Handle::current(), message);
                 }
             }
             _ => self.answer(),
         }
-        self.mount.activity.requests(self.lock_wait.is_some()).fetch_sub(1, Ordering::SeqCst);
+        self.mount.parts.activity.requests(self.lock_wait.is_some()).fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -77,10 +77,10 @@ fn resident_buffer() -> Vec<u8> {
 
 /// Serves requests until the file system is unmounted. Several threads do so at once.
 pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
-    let (mut buffer, reader) = (resident_buffer(), mount.requests.readers.join());
+    let (mut buffer, reader) = (resident_buffer(), mount.parts.requests.readers.join());
     loop {
         reader.wait_for_turn();
-        match mount.device.receive(&mut buffer)? {
+        match mount.parts.device.receive(&mut buffer)? {
             Received::Request(message) => accept(mount, runtime, message)?,
             Received::Nothing => {}
             Received::Unmounted => return Ok(()),
@@ -91,20 +91,21 @@ pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
 /// Handles one message of the kernel, without waiting.
 pub(crate) fn accept(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) -> io::Result<()> {
     match mount
+        .parts
         .device
         .decode(message)
         .ok_or_else(|| io::Error::other("a request of the kernel has no header"))?
     {
         (_, Operation::Forget(nodes)) => {
             for (node, count) in nodes {
-                mount.cache.tell(node.inode(), Event::Forgotten(node, count));
-                mount.cache.directories.forget(node, count);
+                mount.parts.cache.tell(node.inode(), Event::Forgotten(node, count));
+                mount.parts.cache.directories.forget(node, count);
             }
         }
         (header, Operation::Interrupt { unique }) => {
-            if !mount.requests.interrupts.interrupt(unique) {
+            if !mount.parts.requests.interrupts.interrupt(unique) {
                 // The kernel sends the interrupt again, unless the request has been answered.
-                mount.device.answer(header.unique, Err(libc::EAGAIN));
+                mount.parts.device.answer(header.unique, Err(libc::EAGAIN));
             }
         }
         (header, operation) => begin(mount, runtime, (header, operation), message),
@@ -114,7 +115,7 @@ pub(crate) fn accept(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) 
 
 /// Begins a request whose wait for a lock was ended without an answer.
 pub(crate) fn begin_again(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) {
-    if let Some(request) = mount.device.decode(message) {
+    if let Some(request) = mount.parts.device.decode(message) {
         begin(mount, runtime, request, message);
     }
 }
@@ -129,11 +130,12 @@ fn begin(
     let signal = matches!(operation, Operation::SetLock { .. }).then(Arc::<Signal>::default);
     let lock_wait = signal.clone().filter(|_| kind == RequestKind::LockWait);
     let lock_wait = lock_wait.map(|signal| (Bytes::copy_from_slice(message), signal));
-    mount.activity.requests(lock_wait.is_some()).fetch_add(1, Ordering::SeqCst);
-    if !header.is_resent() && !mount.activity.has_new_requests.load(Ordering::Relaxed) {
-        mount.activity.has_new_requests.store(true, Ordering::Relaxed);
+    mount.parts.activity.requests(lock_wait.is_some()).fetch_add(1, Ordering::SeqCst);
+    if !header.is_resent() && !mount.parts.activity.has_new_requests.load(Ordering::Relaxed) {
+        mount.parts.activity.has_new_requests.store(true, Ordering::Relaxed);
     }
-    let _logged = is_unrepeatable(&operation).then(|| mount.cluster.begin_request(header.number())).flatten();
+    let _logged =
+        is_unrepeatable(&operation).then(|| mount.parts.cluster.begin_request(header.number())).flatten();
     let mut request = Unanswered {
         mount: mount.clone(),
         header,
@@ -145,7 +147,7 @@ fn begin(
     let read = match operation {
         Operation::Read { offset, size, is_direct, .. } => {
             let end = (!is_direct).then_some(offset.saturating_add(size.into()));
-            Some(mount.cache.begin_read(header.node.inode(), end))
+            Some(mount.parts.cache.begin_read(header.node.inode(), end))
         }
         _ => None,
     };
@@ -161,7 +163,7 @@ fn begin(
     };
     let user = header.caller.user().unwrap_or_else(|| rustix::process::geteuid().as_raw());
     serve(runtime, cairn_engine::for_user(user, Request::scope(Some(header.number()), executed)), || {
-        Some(mount.requests.interrupts.register(header, kind, signal))
+        Some(mount.parts.requests.interrupts.register(header, kind, signal))
     });
 }
 

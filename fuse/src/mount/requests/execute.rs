@@ -25,6 +25,7 @@ use crate::locks::fence::{Origin, Requester};
 use crate::locks::table::LockOwner;
 use crate::losses::ACCEPT_LOSS_AS_ANYBODY;
 use crate::mount::state::MountState;
+use crate::operations::Parts;
 use crate::operations::lookup::Found;
 use crate::operations::space;
 
@@ -93,7 +94,7 @@ fn gap_of_change(mount: &MountState, inode: u64, operation: &Operation) -> Optio
         SetAttr { change, .. } if change.size.is_some() => 0,
         _ => return None,
     };
-    Some(mount.cache.get(inode, |it| it.size.least)..end)
+    Some(mount.parts.cache.get(inode, |it| it.size.least)..end)
 }
 
 /// Returns the handle through which an operation changes a file.
@@ -137,10 +138,10 @@ async fn check_change(mount: &MountState, caller: Caller, operation: &Operation)
         Operation::SetXattr { name, .. } if name == ACCEPT_LOSS || name == ACCEPT_LOSS_AS_ANYBODY => Ok(()),
         _ if is_unrepeatable(operation) => {
             if !is_write(operation) {
-                mount.losses.check_unblocked(caller)?;
+                mount.parts.losses.check_unblocked(caller)?;
             }
             mount.ops.root_path.check_root().await?;
-            mount.locking.check_fence(Origin::Call(caller)).await
+            mount.parts.locking.check_fence(Origin::Call(caller)).await
         }
         Operation::Sync { .. } | Operation::SyncDir { .. } => mount.ops.root_path.check_root().await,
         Operation::Open { flags, .. } if flags & libc::O_ACCMODE != libc::O_RDONLY => {
@@ -157,10 +158,11 @@ pub(super) async fn execute(
     operation: Operation,
     signal: Option<&Signal>,
 ) -> Result<Reply, i32> {
-    if let Some(reply) = mount.pages.reply_to_own_call(&header, &operation) {
+    if let Some(reply) = mount.parts.pages.reply_to_own_call(&header, &operation) {
         return Ok(reply);
     }
-    if mount.activity.has_ended() && !matches!(&operation, Operation::Write { write, .. } if write.from_cache)
+    if mount.parts.activity.has_ended()
+        && !matches!(&operation, Operation::Write { write, .. } if write.from_cache)
     {
         return Err(libc::ENOTCONN);
     }
@@ -173,7 +175,7 @@ pub(super) async fn execute(
         );
         Err(libc::EIO)
     };
-    let is_in_doubt = header.is_resent() && mount.requests.is_in_doubt;
+    let is_in_doubt = header.is_resent() && mount.parts.requests.is_in_doubt;
     if header.is_resent()
         && matches!(operation, Operation::Open { .. } | Operation::Create { .. } | Operation::OpenDir { .. })
     {
@@ -195,7 +197,7 @@ pub(super) async fn execute(
         is_write: is_write(&operation),
     };
     let _change = (is_call && is_unrepeatable(&operation))
-        .then(|| mount.locks.fence.begin_change(header.number(), requester));
+        .then(|| mount.parts.locks.fence.begin_change(header.number(), requester));
     let gap = gap_of_change(mount, header.node.inode(), &operation);
     check_change(mount, header.caller, &operation)
         .await
@@ -207,26 +209,26 @@ pub(super) async fn execute(
             return in_doubt();
         }
         Ok(reply) => {
-            if is_finishing && mount.activity.writes_through.load(Ordering::Acquire) {
-                let applied = mount.cluster.wait_until_applied().await;
+            if is_finishing && mount.parts.activity.writes_through.load(Ordering::Acquire) {
+                let applied = mount.parts.cluster.wait_until_applied().await;
                 applied.map_err(|error| errno(name, header.node.inode(), &error))?;
             }
             if let Some(gap) = gap {
-                mount.pages.after_own_change(header.node, gap).await;
+                mount.parts.pages.after_own_change(header.node, gap).await;
             }
-            mount.cache.note_reply(header.node, &reply);
+            mount.parts.cache.note_reply(header.node, &reply);
             return Ok(reply);
         }
         Err(Failure::Errno(errno)) => return Err(errno),
         Err(Failure::Error(error)) => error,
     };
     // The kernel copies a write into its pages first, and may keep them if the write fails.
-    if writer.and_then(|handle| mount.files.open.get(handle)).is_some_and(|handle| !handle.uncached) {
-        mount.losses.forget_lost_pages(header.node.inode());
-        Box::pin(mount.pages.drop_outdated_pages(header.node.inode(), ALL, None)).await;
+    if writer.and_then(|handle| mount.parts.files.open.get(handle)).is_some_and(|handle| !handle.uncached) {
+        mount.parts.losses.forget_lost_pages(header.node.inode());
+        Box::pin(mount.parts.pages.drop_outdated_pages(header.node.inode(), ALL, None)).await;
     }
     if error.code == ErrorCode::Stale {
-        mount.cache.dentries.contest(header.node);
+        mount.parts.cache.dentries.contest(header.node);
     }
     match errno(name, header.node.inode(), &error) {
         // After any other error, such a kernel takes the name to be gone, and unmounts what is mounted below it.
@@ -244,12 +246,13 @@ async fn reply(
     signal: Option<&Signal>,
 ) -> Result<Reply, Failure> {
     use Operation::*;
-    let MountState { ops, losses, locking, .. } = &**mount;
+    let MountState { ops, parts: Parts { losses, locking, .. }, .. } = &**mount;
     let inode = node.inode();
-    let missing =
-        |handle| Failure::Errno(if mount.files.gone.get(handle).is_some() { libc::EIO } else { libc::EBADF });
-    let find = |handle| mount.files.open.get(handle).ok_or_else(|| missing(handle));
-    let file = |handle| find(handle).inspect(|handle| mount.cache.confirm_open(handle));
+    let missing = |handle| {
+        Failure::Errno(if mount.parts.files.gone.get(handle).is_some() { libc::EIO } else { libc::EBADF })
+    };
+    let find = |handle| mount.parts.files.open.get(handle).ok_or_else(|| missing(handle));
+    let file = |handle| find(handle).inspect(|handle| mount.parts.cache.confirm_open(handle));
     let usable = |handle| -> Result<_, Failure> {
         let handle = file(handle)?;
         handle.check_usable()?;
@@ -257,15 +260,17 @@ async fn reply(
     };
     let directory = |handle| ops.directories.open.get(handle).ok_or(Failure::Errno(libc::EBADF));
     let removed = |change| {
-        move |error| mount.replies.attr_of_removed(node, change, error).map(|stat| (stat, Duration::ZERO))
+        move |error| {
+            mount.parts.replies.attr_of_removed(node, change, error).map(|stat| (stat, Duration::ZERO))
+        }
     };
-    let is_removed = |error: &Error| mount.replies.is_removed(node, error);
+    let is_removed = |error: &Error| mount.parts.replies.is_removed(node, error);
     let done = |()| Reply::Empty;
     match &operation {
-        Unlink { name } | Rmdir { name } => mount.cache.keep_last_attr((node, name)),
-        Rename { to, new_name, flags: 0, .. } => mount.cache.keep_last_attr((*to, new_name)),
+        Unlink { name } | Rmdir { name } => mount.parts.cache.keep_last_attr((node, name)),
+        Rename { to, new_name, flags: 0, .. } => mount.parts.cache.keep_last_attr((*to, new_name)),
         Lookup { .. } | GetAttr { .. } | Access { .. } | OpenDir { .. } => {
-            mount.cache.directories.note_use(node, caller.pid)
+            mount.parts.cache.directories.note_use(node, caller.pid)
         }
         _ => {}
     }
@@ -273,7 +278,7 @@ async fn reply(
         Lookup { name } => {
             let found = match ops.lookups.lookup(caller, (node, &name)).await {
                 Err(error) if error.code == ErrorCode::NotFound || is_removed(&error) => {
-                    mount.cache.directories.displace((node, &name), None);
+                    mount.parts.cache.directories.displace((node, &name), None);
                     None
                 }
                 Err(error) => return Err(error.into()),
@@ -288,7 +293,7 @@ async fn reply(
             // As a number, so that it never becomes `EINTR`: programs would repeat the call for ever.
             checked.map_err(|lost| Failure::Errno(errno("lookup", inode, &lost)))?;
             if found.is_none()
-                && mount.options.ganesha
+                && mount.parts.options.ganesha
                 && ops.directories.is_listing(caller, inode, &name).await
             {
                 return Err(Failure::Errno(libc::EAGAIN));
@@ -302,18 +307,18 @@ async fn reply(
                 .await
                 .or_else(removed(Change::default()))?;
             // The kernel would end reads at an older size without asking. `fstat` names no handle.
-            match handle.and_then(|handle| mount.files.open.get(handle)) {
+            match handle.and_then(|handle| mount.parts.files.open.get(handle)) {
                 Some(handle) => handle.check_usable()?,
                 None => losses.check_stat(caller, inode).await?,
             }
-            if mount.options.ganesha && handle.is_none() {
+            if mount.parts.options.ganesha && handle.is_none() {
                 Reply::Attr(Box::pin(ops.ganesha.with_acl_in_mode(caller, inode, stat)).await?, ttl)
             } else {
                 Reply::Attr(stat, ttl)
             }
         }
         SetAttr { handle, change } => {
-            let handle = handle.and_then(|handle| mount.files.open.get(handle));
+            let handle = handle.and_then(|handle| mount.parts.files.open.get(handle));
             let ended = match (&handle, change.size) {
                 (Some(handle), Some(0)) => losses.check_reset(handle)?,
                 (Some(handle), _) => handle.check_usable().map(|()| None)?,
@@ -364,9 +369,9 @@ async fn reply(
         }
         Flush { handle, owner } => {
             let closed = file(handle)?;
-            mount.cache.note_close(&closed);
+            mount.parts.cache.note_close(&closed);
             let flushed = ops.writes.close_descriptor(caller, &closed).await;
-            mount.locks.descriptor_closed(inode, handle, || Program::of(caller));
+            mount.parts.locks.descriptor_closed(inode, handle, || Program::of(caller));
             // After the flush, so that the next holder of the lock sees the data written under it.
             locking.unlock_process(inode, owner).await;
             if closed.writable && !ops.root_path.is_root_leased() {
@@ -386,7 +391,7 @@ async fn reply(
         }
         OpenDir { flags } => {
             let handle = ops.directories.opendir(caller, node, flags).await?;
-            if !mount.requests.interrupts.complete(unique) {
+            if !mount.parts.requests.interrupts.complete(unique) {
                 ops.directories.releasedir(handle);
                 return Err(Failure::Errno(libc::EINTR));
             }
@@ -399,7 +404,7 @@ async fn reply(
             ops.directories.readdir(node, &handle, offset, &mut listing).await?;
             listing.finish()
         }
-        SyncDir { handle } if inode == mount.device.root() => {
+        SyncDir { handle } if inode == mount.parts.device.root() => {
             let stored = Box::pin(losses.sync_root()).await;
             let synced = stored.and(directory(handle)?.sync().await);
             done(synced.and(losses.check_revoked_names(inode)).and(losses.check_unblocked(caller))?)
@@ -411,7 +416,7 @@ async fn reply(
             Reply::Empty
         }
         SyncFs => done(Box::pin(losses.sync_all()).await.and(losses.check_unblocked(caller))?),
-        StatFs => Reply::Space(space::statfs(&mount.cluster, &mount.device, inode).await?),
+        StatFs => Reply::Space(space::statfs(&mount.parts.cluster, &mount.parts.device, inode).await?),
         SetXattr { name, value, .. } if name == ACCEPT_LOSS => match value.is_empty() {
             true => done(ops.xattrs.accept_loss(caller, inode).await?),
             false => done(Box::pin(ops.xattrs.accept_loss_at(caller, (node, &value))).await?),
@@ -453,7 +458,9 @@ async fn reply(
         }
         Seek { handle, offset, whence } => {
             let offset = u64::try_from(offset).map_err(|_| Failure::Errno(libc::ENXIO))?;
-            let found = space::lseek(&mount.cluster, &mount.pages, &*usable(handle)?, offset, whence).await?;
+            let found =
+                space::lseek(&mount.parts.cluster, &mount.parts.pages, &*usable(handle)?, offset, whence)
+                    .await?;
             Reply::Offset(found.ok_or(Failure::Errno(libc::ENXIO))?)
         }
         CopyRange { from, to, length } => {
@@ -468,7 +475,7 @@ async fn reply(
 
 /// The kernel never closes a handle that it did not get, so that of an aborted request is released here.
 async fn deliver(mount: &Arc<MountState>, unique: u64, opened: Opened) -> Result<Opened, Failure> {
-    if mount.requests.interrupts.complete(unique) {
+    if mount.parts.requests.interrupts.complete(unique) {
         return Ok(opened);
     }
     mount.ops.writes.release(opened.handle).await;

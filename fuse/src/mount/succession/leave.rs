@@ -42,16 +42,16 @@ impl Drop for Leaving {
     fn drop(&mut self) {
         let mount = &self.mount;
         if self.has_left {
-            restore_listings(&mount.ledger);
-            mount.ledger.remove([LEFT, 0, 0]);
-            mount.ledger.set_frozen(false);
+            restore_listings(&mount.parts.ledger);
+            mount.parts.ledger.remove([LEFT, 0, 0]);
+            mount.parts.ledger.set_frozen(false);
         }
         self.notifying = None;
-        let passed_on = mount.activity.passed_on.lock().take();
+        let passed_on = mount.parts.activity.passed_on.lock().take();
         for message in passed_on.unwrap_or_default() {
             dispatch::begin_again(mount, &self.runtime, &message);
         }
-        mount.requests.readers.unpause();
+        mount.parts.requests.readers.unpause();
     }
 }
 
@@ -66,41 +66,41 @@ impl MountState {
     /// Stops serving, and takes the changed pages of mappings from the kernel. It cannot read them again, so a later store
     /// gets `SIGBUS`.
     pub(crate) async fn refuse_requests(&self) {
-        self.activity.end().await;
-        for inode in self.cache.mappable() {
-            if let Err(error) = self.pages.invalidate_pages(inode, ALL).await {
-                self.cluster.add_loss(inode, error.into());
+        self.parts.activity.end().await;
+        for inode in self.parts.cache.mappable() {
+            if let Err(error) = self.parts.pages.invalidate_pages(inode, ALL).await {
+                self.parts.cluster.add_loss(inode, error.into());
             }
             // No `close` can report it any more.
-            if let Some(loss) = self.cluster.loss_of(inode) {
-                self.cluster.inherit_loss_of_closed_file(loss.error);
+            if let Some(loss) = self.parts.cluster.loss_of(inode) {
+                self.parts.cluster.inherit_loss_of_closed_file(loss.error);
             }
         }
-        self.activity.until_answered(false).await;
-        *self.activity.phase.lock() = Phase::Ended;
+        self.parts.activity.until_answered(false).await;
+        *self.parts.activity.phase.lock() = Phase::Ended;
     }
 
     /// Returns the files whose pages [`MountState::refuse_requests`] is waiting for.
     pub(crate) fn awaited_pages(&self) -> Vec<u64> {
-        let is_waiting = *self.activity.phase.lock() == Phase::TakingPages;
-        if is_waiting { self.cache.mappable() } else { Vec::new() }
+        let is_waiting = *self.parts.activity.phase.lock() == Phase::TakingPages;
+        if is_waiting { self.parts.cache.mappable() } else { Vec::new() }
     }
 
     /// Returns copies of the descriptors of the device and the ledger.
     pub(crate) fn kept_files(&self) -> std::io::Result<Stored> {
-        let device = self.device.kernel.file().ok_or(std::io::ErrorKind::Unsupported)?;
-        let files = KEPT_FILES.into_iter().zip([device, self.ledger.file()]);
+        let device = self.parts.device.kernel.file().ok_or(std::io::ErrorKind::Unsupported)?;
+        let files = KEPT_FILES.into_iter().zip([device, self.parts.ledger.file()]);
         files.map(|(name, file)| Ok((name.to_owned(), file.try_clone_to_owned()?.into()))).collect()
     }
 
     /// Makes the mount ready for a successor. After an error it goes on as before.
     pub(crate) async fn leave(self: &Arc<MountState>) -> Result<Leaving> {
-        self.cluster.check_succession().await?;
-        let (deadline, mut wait) = (Instant::now() + self.cluster.operation_timeout(), FIRST_WAIT);
+        self.parts.cluster.check_succession().await?;
+        let (deadline, mut wait) = (Instant::now() + self.parts.cluster.operation_timeout(), FIRST_WAIT);
         while Instant::now() < deadline {
             // While programs still go on, so that they wait only for what they write meanwhile.
             self.commit_or_lose().await?;
-            self.attrs.report_atimes().await;
+            self.parts.attrs.report_atimes().await;
             if let Some(leaving) = self.try_to_leave(wait).await? {
                 return Ok(leaving);
             }
@@ -112,7 +112,7 @@ impl MountState {
 
     /// Commits all writes. Those that a quota rejects are lost with or without a successor, and are reported to their writers.
     async fn commit_or_lose(&self) -> Result<()> {
-        match self.cluster.write_back().await {
+        match self.parts.cluster.write_back().await {
             Err(error) if error.code == ErrorCode::QuotaExceeded => Ok(()),
             committed => committed,
         }
@@ -121,26 +121,29 @@ impl MountState {
     async fn try_to_leave(self: &Arc<MountState>, wait: Duration) -> Result<Option<Leaving>> {
         let mut leaving =
             Leaving { mount: self.clone(), runtime: Handle::current(), notifying: None, has_left: false };
-        let Ok(_no_syncs) = timeout(wait, self.activity.syncing.write()).await else { return Ok(None) };
-        self.requests.readers.pause().await;
-        if timeout(wait, self.activity.until_answered(false)).await.is_err() {
+        let Ok(_no_syncs) = timeout(wait, self.parts.activity.syncing.write()).await else { return Ok(None) };
+        self.parts.requests.readers.pause().await;
+        if timeout(wait, self.parts.activity.until_answered(false)).await.is_err() {
             return Ok(None);
         }
         self.commit_or_lose().await?;
         // Last, when the cluster has just answered: a lock request that is ended without an answer is in doubt.
-        *self.activity.passed_on.lock() = Some(Vec::new());
-        self.requests.interrupts.pass_on_lock_waits();
+        *self.parts.activity.passed_on.lock() = Some(Vec::new());
+        self.parts.requests.interrupts.pass_on_lock_waits();
         let quiet = async {
-            self.activity.until_answered(true).await;
-            self.locks.until_no_request().await;
-            Arc::clone(&self.activity.notifying).write_owned().await
+            self.parts.activity.until_answered(true).await;
+            self.parts.locks.until_no_request().await;
+            Arc::clone(&self.parts.activity.notifying).write_owned().await
         };
         leaving.notifying = timeout(wait, quiet).await.ok();
-        if leaving.notifying.is_none() || self.pages.has_expired_pages() || !self.cluster.is_flushed() {
+        if leaving.notifying.is_none()
+            || self.parts.pages.has_expired_pages()
+            || !self.parts.cluster.is_flushed()
+        {
             return Ok(None);
         }
         // For a successor of version 0.2.0.
-        for handle in &self.files.open.all() {
+        for handle in &self.parts.files.open.all() {
             let code = handle.lost_writes().map(|error| error.code);
             handle.entry.update(|entry| {
                 (entry.has_lost_writes, entry.is_over_quota) =
@@ -148,22 +151,22 @@ impl MountState {
             });
         }
         self.update_ledger();
-        let directories = self.ledger.all::<DirectoryEntry>(DIRECTORY).unwrap_or_default().into_iter();
+        let directories = self.parts.ledger.all::<DirectoryEntry>(DIRECTORY).unwrap_or_default().into_iter();
         let left = LeftEntry {
-            waiting: self.activity.passed_on.lock().clone().unwrap_or_default(),
+            waiting: self.parts.activity.passed_on.lock().clone().unwrap_or_default(),
             listings: directories
                 .filter(|(_, entry)| entry.end > 0)
                 .map(|(key, entry)| (key[1], entry))
                 .collect(),
         };
-        self.ledger.put([LEFT, 0, 0], &left);
-        left.listings.keys().for_each(|&number| self.ledger.remove([DIRECTORY, number, 0]));
-        if !self.ledger.is_current() {
+        self.parts.ledger.put([LEFT, 0, 0], &left);
+        left.listings.keys().for_each(|&number| self.parts.ledger.remove([DIRECTORY, number, 0]));
+        if !self.parts.ledger.is_current() {
             return Err(
                 ErrorCode::Io.because("the mount's ledger could not be written; unmount, and mount again")
             );
         }
-        self.ledger.set_frozen(true);
+        self.parts.ledger.set_frozen(true);
         leaving.has_left = true;
         Ok(Some(leaving))
     }

@@ -345,44 +345,45 @@ impl Inheritance {
             directories.open.insert_as(key[1], directories.directory_handle(key[1], entry));
         }
         mount
+            .parts
             .cache
             .inherit_nodes(self.aliases.into_iter().map(|(key, references)| (Node(key[1]), references)));
         let mut released = Vec::new();
         for (key, mut held) in self.locks {
             let owner = LockOwner::of_key(key);
             if held.ranges.is_empty() && !inherited.contains(&held.session) {
-                mount.ledger.remove(key);
+                mount.parts.ledger.remove(key);
                 continue;
             }
             held.session = if inherited.contains(&held.session) { session } else { held.session };
-            held.handles.retain(|number| mount.files.open.get(*number).is_some());
+            held.handles.retain(|number| mount.parts.files.open.get(*number).is_some());
             let lockers = held.ranges.iter().filter(|range| range.pid != 0);
             let mut programs: Vec<Program> = lockers.map(|range| Program::Process(range.pid)).collect();
-            for handle in held.handles.iter().filter_map(|&number| mount.files.open.get(number)) {
+            for handle in held.handles.iter().filter_map(|&number| mount.parts.files.open.get(number)) {
                 programs.push(handle.opener);
                 *handle.locked_in.lock() = Some(held.session);
             }
             released.extend((held.is_releasing || held.handles.is_empty()).then_some(owner));
-            mount.locks.restore(owner, held);
-            mount.locks.add_programs(owner, programs);
+            mount.parts.locks.restore(owner, held);
+            mount.parts.locks.add_programs(owner, programs);
         }
         let expired: Vec<u64> = self.sessions.into_iter().filter(|old| !inherited.contains(old)).collect();
-        expired.iter().for_each(|&old| drop(mount.locking.session_lost(old)));
+        expired.iter().for_each(|&old| drop(mount.parts.locking.session_lost(old)));
         // A successor's session counts only if it had inherited the one of the pages, which is then missing as well.
         if expired.iter().any(|old| !self.of_successors.contains(old)) {
-            for inode in mount.cache.mappable() {
-                mount.cache.tell(inode, Event::InheritedSessionExpired);
+            for inode in mount.parts.cache.mappable() {
+                mount.parts.cache.tell(inode, Event::InheritedSessionExpired);
             }
-            mount.pages.discard_expired_pages();
+            mount.parts.pages.discard_expired_pages();
         }
-        if mount.cluster.session_id() != Some(session) {
-            mount.locking.session_lost(session);
+        if mount.parts.cluster.session_id() != Some(session) {
+            mount.parts.locking.session_lost(session);
         }
         for owner in released {
-            let locking = mount.locking.clone();
+            let locking = mount.parts.locking.clone();
             cairn_host::spawn(async move { locking.unlock_all(owner).await });
         }
-        mount.ledger.remove([entries::LEFT, 0, 0]);
+        mount.parts.ledger.remove([entries::LEFT, 0, 0]);
         let waiting: Vec<Bytes> = self.left.map(|left| left.waiting).unwrap_or_default();
         start_tasks(mount, &waiting)
     }
@@ -391,7 +392,7 @@ impl Inheritance {
 impl MountState {
     /// Closes what a predecessor has opened for a request that is repeated: the kernel has not got that handle.
     pub(crate) async fn release_undelivered(self: &Arc<MountState>, request: u64) {
-        if let Some(number) = self.files.open.find(|handle| handle.entry.get().request == request) {
+        if let Some(number) = self.parts.files.open.find(|handle| handle.entry.get().request == request) {
             self.ops.writes.release(number).await;
         }
         if let Some(number) = self.ops.directories.open.find(|handle| handle.entry.get().request == request) {
@@ -403,12 +404,12 @@ impl MountState {
     fn restore_files(&self, entries: &[(Key, FileEntry)], mut opened: BTreeMap<u64, Handle>) {
         for &(key, entry) in entries {
             let Some(file) = opened.remove(&key[1]) else {
-                self.files.gone.insert_as(key[1], Recorded::new(&self.ledger, key, entry));
+                self.parts.files.gone.insert_as(key[1], Recorded::new(&self.parts.ledger, key, entry));
                 continue;
             };
             // Not the cluster's size, which others may have raised. Nor zero: the byte that raises a size must not be stored over
             // one that is mapped.
-            self.cache.tell(entry.inode, Event::Inherited { size: entry.kernel_size });
+            self.parts.cache.tell(entry.inode, Event::Inherited { size: entry.kernel_size });
             if entry.has_lost_names {
                 file.inherit_lost_changes();
             }
@@ -423,13 +424,13 @@ impl MountState {
             }
             if handle.file.loss().is_some() {
                 // The ledger does not say which pages were refused.
-                self.cache.tell(handle.file.inode(), Event::WriteBackRefused(ALL));
+                self.parts.cache.tell(handle.file.inode(), Event::WriteBackRefused(ALL));
             }
-            self.cache.note_close(&handle);
-            self.files.open.insert_as(key[1], handle);
+            self.parts.cache.note_close(&handle);
+            self.parts.files.open.insert_as(key[1], handle);
         }
-        self.files.open.all().iter().for_each(|handle| self.inherit_pages(handle));
-        self.files.inherit_overwrites();
+        self.parts.files.open.all().iter().for_each(|handle| self.inherit_pages(handle));
+        self.parts.files.inherit_overwrites();
     }
 
     /// Keeps the pages from the time of a predecessor, if the file is as that has recorded it.
@@ -439,11 +440,11 @@ impl MountState {
             return;
         };
         if pages.is_mapped {
-            self.cache.tell(attr.inode, Event::WriteBackBegan);
+            self.parts.cache.tell(attr.inode, Event::WriteBackBegan);
         }
         if (pages.version, pages.mtime_ns) == (attr.version, attr.mtime_ns) {
-            self.cache.tell(attr.inode, Event::PagesInherited(&attr));
-            self.cache.tell(attr.inode, Event::AttrForced(&self.attrs.kernel_attr(&attr)));
+            self.parts.cache.tell(attr.inode, Event::PagesInherited(&attr));
+            self.parts.cache.tell(attr.inode, Event::AttrForced(&self.parts.attrs.kernel_attr(&attr)));
         }
     }
 }

@@ -13,8 +13,8 @@ use crate::mount::state::MountState;
 impl MountState {
     /// Records each session before its first use. One that a successor does not know keeps its delegations for a lease.
     pub(crate) fn record_new_sessions(&self) {
-        let ledger = Arc::clone(&self.ledger);
-        self.cluster.on_session_opened(move |session| {
+        let ledger = Arc::clone(&self.parts.ledger);
+        self.parts.cluster.on_session_opened(move |session| {
             let recorded = ledger.all::<SessionsEntry>(SESSIONS).unwrap_or_default().pop();
             let mut entry = recorded.map(|(_, entry)| entry).unwrap_or_default();
             if !entry.sessions.contains(&session) {
@@ -26,9 +26,9 @@ impl MountState {
 
     /// Drops ended sessions, and records the kernel's sizes of files and the losses that are still to be reported.
     pub(crate) fn update_ledger(&self) {
-        for handle in self.files.open.all() {
+        for handle in self.parts.files.open.all() {
             handle.record_overwriter();
-            let kernel_size = self.cache.get(handle.file.inode(), |it| it.size.least);
+            let kernel_size = self.parts.cache.get(handle.file.inode(), |it| it.size.least);
             handle.entry.update(|entry| {
                 entry.has_lost_names = handle.file.has_lost_changes();
                 entry.kernel_size = kernel_size;
@@ -38,26 +38,28 @@ impl MountState {
         for handle in self.ops.directories.open.all() {
             handle.entry.update(|entry| entry.has_lost_names = handle.names.has_lost_changes());
         }
-        self.ledger.put([LOST_NAMES, 0, 0], &self.cluster.has_unreported_lost_changes());
-        let cause = self.cluster.loss_of_closed_file().map(Into::into);
-        self.ledger.put([UNREPORTED_LOSS, 0, 0], &UnreportedLossEntry { is_lost: cause.is_some(), cause });
+        self.parts.ledger.put([LOST_NAMES, 0, 0], &self.parts.cluster.has_unreported_lost_changes());
+        let cause = self.parts.cluster.loss_of_closed_file().map(Into::into);
+        self.parts
+            .ledger
+            .put([UNREPORTED_LOSS, 0, 0], &UnreportedLossEntry { is_lost: cause.is_some(), cause });
         // The kernel sends the repeated requests first, and those in doubt are answered without a wait.
-        if self.requests.is_in_doubt
-            && self.activity.has_new_requests.load(Ordering::Relaxed)
-            && self.activity.requests(false).load(Ordering::SeqCst) == 0
+        if self.parts.requests.is_in_doubt
+            && self.parts.activity.has_new_requests.load(Ordering::Relaxed)
+            && self.parts.activity.requests(false).load(Ordering::SeqCst) == 0
         {
-            self.ledger.remove([IN_DOUBT, 0, 0]);
+            self.parts.ledger.remove([IN_DOUBT, 0, 0]);
         }
-        if let Some(session) = self.cluster.session_id() {
+        if let Some(session) = self.parts.cluster.session_id() {
             let mut entry = SessionsEntry::default();
             // An expired session tells a successor that the kernel's pages must not be written.
-            if self.pages.has_expired_pages() {
-                let recorded = self.ledger.all::<SessionsEntry>(SESSIONS).unwrap_or_default();
+            if self.parts.pages.has_expired_pages() {
+                let recorded = self.parts.ledger.all::<SessionsEntry>(SESSIONS).unwrap_or_default();
                 entry.sessions.extend(recorded.into_iter().flat_map(|(_, entry)| entry.sessions));
                 entry.sessions.retain(|old| *old != session);
             }
             entry.sessions.push(session);
-            self.ledger.put([SESSIONS, 0, 0], &entry);
+            self.parts.ledger.put([SESSIONS, 0, 0], &entry);
         }
     }
 
@@ -66,14 +68,14 @@ impl MountState {
         // First, so that the checks cover this version.
         let attr = handle.can_change_pages().then(|| handle.file.attr())?;
         let inode = attr.inode;
-        let stat = self.attrs.kernel_attr(&attr);
-        let are_current = self.cache.get(inode, Inode::keeps_pages)
-            && !self.pages.has_changed_pages(inode)
-            && self.cache.get(inode, |it| it.can_ignore(&stat));
+        let stat = self.parts.attrs.kernel_attr(&attr);
+        let are_current = self.parts.cache.get(inode, Inode::keeps_pages)
+            && !self.parts.pages.has_changed_pages(inode)
+            && self.parts.cache.get(inode, |it| it.can_ignore(&stat));
         are_current.then_some(PagesEntry {
             version: attr.version,
             mtime_ns: attr.mtime_ns,
-            is_mapped: self.cache.get(inode, Inode::is_mapped),
+            is_mapped: self.parts.cache.get(inode, Inode::is_mapped),
         })
     }
 }
