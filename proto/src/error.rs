@@ -184,6 +184,8 @@ pub enum Cause {
     Connection,
     /// The request was retried until its timeout, and last rejected with this code.
     Rejected(ErrorCode),
+    /// The quota is that of a user or a group, not that of a directory.
+    OwnerQuota(fs::OwnerResource),
 }
 
 /// An error with its details.
@@ -216,6 +218,11 @@ impl Error {
         Error { detail: detail.into(), ..self }
     }
 
+    /// Whether the quota of a user or a group has refused the request.
+    pub fn is_owner_quota(&self) -> bool {
+        matches!(self.cause, Some(Cause::OwnerQuota(_)))
+    }
+
     /// Whether a request was retried in vain, and the detail says all of why: it ends with the last error and its remedy,
     /// or is about TLS. The code's own text would repeat that, or mislead.
     fn names_another_cause(&self) -> bool {
@@ -243,7 +250,7 @@ impl ErrorCode {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The remedy of the code is that for the quota of a directory.
-        if self.names_another_cause() || fs::OverQuota::of_error(self).is_some() {
+        if self.names_another_cause() || self.is_owner_quota() {
             return f.write_str(&self.detail);
         }
         if self.detail.is_empty() {
@@ -275,15 +282,23 @@ impl From<ErrorCode> for Error {
 
 impl From<Error> for fs::Error {
     fn from(error: Error) -> fs::Error {
-        fs::Error { code: error.code as u32, detail: error.detail, delegation: None }
+        let owner_resource = match error.cause {
+            Some(Cause::OwnerQuota(resource)) => resource.into(),
+            _ => fs::OwnerResource::Unspecified.into(),
+        };
+        fs::Error { code: error.code as u32, detail: error.detail, delegation: None, owner_resource }
     }
 }
 
 impl From<fs::Error> for Error {
     /// Converts a number that this version does not know into an I/O error that names the number.
     fn from(error: fs::Error) -> Error {
+        let resource = error.owner_resource();
         match ErrorCode::from_number(error.code) {
             Some(ErrorCode::ReadOnly) if error.detail == safe_mode::DETAIL => safe_mode::error(),
+            Some(code) if resource != fs::OwnerResource::Unspecified => {
+                Error::new(code, error.detail).caused_by(Cause::OwnerQuota(resource))
+            }
             Some(code) => Error::new(code, error.detail),
             None => {
                 Error::new(ErrorCode::Io, format!("{} (unknown error code {})", error.detail, error.code))
@@ -316,7 +331,7 @@ mod tests {
 
     #[test]
     fn an_unknown_number_from_a_newer_peer_is_an_io_error_that_names_it() {
-        let error = Error::from(fs::Error { code: 4711, detail: "x".into(), delegation: None });
+        let error = Error::from(fs::Error { code: 4711, detail: "x".into(), ..Default::default() });
         assert_eq!(error.code, ErrorCode::Io);
         assert!(error.detail.contains("4711"));
     }

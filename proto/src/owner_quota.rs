@@ -8,18 +8,13 @@ use std::fmt;
 
 pub use self::audit::Audit;
 use crate::fs::owner::Id;
-use crate::fs::{Cred, Empty, OverQuota, Owner, OwnerLimit, OwnerUsage};
-use crate::{Error, ErrorCode};
+use crate::fs::{Cred, Empty, OverQuota, Owner, OwnerLimit, OwnerResource, OwnerUsage};
+use crate::{Cause, Error, ErrorCode};
 
 /// Size up to which a file may grow whatever its owner uses. An editor empties a document before it saves it.
 pub const FREE_FILE_BYTES: u64 = 8 << 20;
 /// Lowest uid that the default limit applies to. Those below it are system accounts.
 pub const FIRST_DEFAULT_UID: u32 = 1000;
-
-// The code is that of all quotas, so on the wire these parts of the detail stand for the cause.
-const EVENT: &str = "quota exceeded: ";
-const CAUSE: &str = " has reached its limit of ";
-const REMEDY: &str = "; remove files, run `cairn trash empty`, or ask an administrator";
 
 /// Units of a limit, each with its power of two.
 const UNITS: [(&str, u32); 6] = [("PiB", 50), ("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10), ("B", 0)];
@@ -86,23 +81,13 @@ impl OverQuota {
         let inodes = exceeded.max_inodes.map(|inodes| format!("{inodes} inodes"));
         let limits =
             Vec::from_iter(exceeded.max_bytes.map(exact_size).into_iter().chain(inodes)).join(" and ");
-        ErrorCode::QuotaExceeded.because(format!("{EVENT}{owner}{CAUSE}{limits}{REMEDY}"))
-    }
+        let remedy = "remove files, run `cairn trash empty`, or ask an administrator";
+        let resource =
+            if exceeded.max_bytes.is_some() { OwnerResource::Bytes } else { OwnerResource::Inodes };
 
-    /// Returns what [`OverQuota::error`] has made an error of, also if a path was put before its detail.
-    pub fn of_error(error: &Error) -> Option<OverQuota> {
-        if error.code != ErrorCode::QuotaExceeded {
-            return None;
-        }
-
-        let (_, sentence) = error.detail.strip_suffix(REMEDY)?.rsplit_once(EVENT)?;
-        let (owner, limits) = sentence.split_once(CAUSE)?;
-        let owner = match owner.split_once(' ')? {
-            ("user", uid) => Owner::user(uid.parse().ok()?),
-            ("group", gid) => Owner::group(gid.parse().ok()?),
-            _ => return None,
-        };
-        Some(OverQuota { owner: Some(owner), exceeded: Some(parse_limits(limits)?) })
+        ErrorCode::QuotaExceeded
+            .because(format!("quota exceeded: {owner} has reached its limit of {limits}; {remedy}"))
+            .caused_by(Cause::OwnerQuota(resource))
     }
 }
 
@@ -111,21 +96,6 @@ fn exact_size(bytes: u64) -> String {
     let fits = |(_, power): &(&str, u32)| bytes != 0 && bytes.trailing_zeros() >= *power;
     let (unit, power) = UNITS.into_iter().find(fits).unwrap_or(("B", 0));
     format!("{} {unit}", bytes >> power)
-}
-
-fn parse_limits(text: &str) -> Option<OwnerLimit> {
-    let mut limit = OwnerLimit::default();
-    for part in text.split_terminator(" and ") {
-        let (number, unit) = part.split_once(' ')?;
-        let number: u64 = number.parse().ok()?;
-        if unit == "inodes" {
-            limit.max_inodes = Some(number);
-        } else {
-            let (_, power) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
-            limit.max_bytes = Some(number.checked_mul(1 << power)?);
-        }
-    }
-    Some(limit)
 }
 
 #[cfg(test)]
@@ -161,17 +131,13 @@ mod tests {
     }
 
     #[test]
-    fn the_error_is_known_after_the_wire_and_no_path_is_taken_for_it() {
-        for bytes in [None, Some(0), Some(1000), Some(1536 << 20), Some(1 << 63), Some(u64::MAX)] {
-            for over in [over(Owner::user(1), bytes, Some(0)), over(Owner::group(u32::MAX), bytes, None)] {
-                let received = Error::from(fs::Error::from(over.error()));
-                let with_path = received.clone().with_detail(format!("/a: {}", received.detail));
-                assert_eq!([&received, &with_path].map(OverQuota::of_error), [Some(over); 2]);
-            }
+    fn the_cause_crosses_the_wire_and_no_text_is_taken_for_it() {
+        let received = |error: Error| Error::from(fs::Error::from(error));
+        for (bytes, resource) in [(Some(0), OwnerResource::Bytes), (None, OwnerResource::Inodes)] {
+            let error = over(Owner::group(1), bytes, Some(0)).error();
+            assert_eq!(error.cause, Some(Cause::OwnerQuota(resource)));
+            assert_eq!(received(error.clone()), error);
+            assert!(!received(error.code.because(error.detail)).is_owner_quota());
         }
-
-        let name = over(Owner::user(1), Some(1), None).error().detail;
-        assert_eq!(OverQuota::of_error(&ErrorCode::QuotaExceeded.because(format!("/{name} is full"))), None);
-        assert_eq!(OverQuota::of_error(&ErrorCode::NotFound.because(name)), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Java exceptions: clients tell errors apart by the name of the class.
 
-use cairn_proto::fs::OverQuota;
+use cairn_proto::fs::OwnerResource;
 use cairn_proto::limits::{MAX_NAME, MAX_PATH};
 use cairn_proto::{Cause, Error, ErrorCode};
 
@@ -169,10 +169,12 @@ fn name_too_long(path: &str) -> Exception {
 
 /// Returns the exception for the quota of a user or a group, or for that of an unknown directory.
 fn quota_exceeded(path: &str, error: &Error) -> Exception {
-    match OverQuota::of_error(error).map(|over| over.exceeded.unwrap_or_default().max_bytes) {
-        Some(Some(_)) => Exception::space_quota(format!("{path}: {error}")),
-        Some(None) => Exception::namespace_quota(format!("{path}: {error}")),
-        None => Exception::space_quota(format!("The quota of a directory above {path} is exceeded: {error}")),
+    match error.cause {
+        Some(Cause::OwnerQuota(OwnerResource::Inodes)) => {
+            Exception::namespace_quota(format!("{path}: {error}"))
+        }
+        Some(Cause::OwnerQuota(_)) => Exception::space_quota(format!("{path}: {error}")),
+        _ => Exception::space_quota(format!("The quota of a directory above {path} is exceeded: {error}")),
     }
 }
 

@@ -4,7 +4,6 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-use cairn_engine::fs::OverQuota;
 use cairn_engine::version::Mixed;
 use cairn_engine::{Cause, Error, ErrorCode};
 
@@ -127,7 +126,7 @@ fn last_cause(error: &Error) -> Option<&str> {
 fn hadoop_text(error: &Error) -> String {
     match error.code {
         _ if last_cause(error).is_some() => last_cause(error).unwrap_or_default().into(),
-        _ if OverQuota::of_error(error).is_some() => error.to_string(),
+        _ if error.is_owner_quota() => error.to_string(),
         ErrorCode::NotDirectory => "is not a directory".into(),
         ErrorCode::NotEmpty => "directory is not empty".into(),
         ErrorCode::Invalid if !error.detail.is_empty() => error.detail.clone(),
@@ -151,10 +150,17 @@ impl std::error::Error for PathError {}
 /// `PATH: what happened`, with the error's detail only where it adds something, and the remedy if there is one.
 fn describe(path: &ClusterPath, error: &Error) -> String {
     if let Some(cause) = last_cause(error) {
-        return format!("{path}: {cause}");
+        return match error.cause {
+            // Only these come without a remedy. The namenode that they name is merely the last one that was tried.
+            Some(Cause::ConnectionRefused | Cause::NoAnswer | Cause::Connection) => format!(
+                "{path}: no leader can be reached ({cause}); start namenodes until a majority runs, or ask \
+                 `cairn doctor`"
+            ),
+            _ => format!("{path}: {cause}"),
+        };
     }
     // Its text has a remedy of its own, and that of its code is about directories.
-    if OverQuota::of_error(error).is_some() {
+    if error.is_owner_quota() {
         return format!("{path}: {error}");
     }
     let mut text = format!("{path}: {}", error.code.text());
@@ -195,6 +201,18 @@ mod tests {
             of(ErrorCode::NoLeader, "namenodes a:1 after 8 s: no leader is known")
                 .starts_with("/x: the namenodes have no leader")
         );
+    }
+
+    #[test]
+    fn a_timeout_on_a_dead_namenode_says_what_to_do() {
+        for cause in [Cause::ConnectionRefused, Cause::NoAnswer, Cause::Connection] {
+            let error = ErrorCode::NoLeader.because("namenodes a:1, b:1 after 60 s: namenode a:1: refused");
+            assert_eq!(
+                describe(&ClusterPath::new(b"/x"), &error.caused_by(cause)),
+                "/x: no leader can be reached (namenode a:1: refused); start namenodes until a majority runs, or \
+                 ask `cairn doctor`"
+            );
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! HDFS counts a directory among its own names, and each replica of a byte. CairnFS counts neither: a quota of names is one
 //! less here, and a quota of space is divided by the cluster's replication.
 
-use cairn_proto::fs::{Cred, OverQuota, SetQuota, TreeUsage};
+use cairn_proto::fs::{Cred, SetQuota, TreeUsage};
 use cairn_proto::{Error, ErrorCode};
 
 use super::Hdfs;
@@ -86,7 +86,7 @@ fn change(names: u64, space: u64, replication: u64) -> Result<SetQuota> {
 
 /// Returns the exception for a new name, or new bytes, at `path` that exceed a quota.
 pub async fn exceeded(gateway: &Gateway, path: &str, error: Error) -> Exception {
-    if OverQuota::of_error(&error).is_some() {
+    if error.is_owner_quota() {
         return Exception::at(path, error);
     }
 

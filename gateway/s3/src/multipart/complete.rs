@@ -4,7 +4,7 @@ use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{CloneRange, OverQuota, clone_range};
+use cairn_proto::fs::{CloneRange, clone_range};
 use cairn_proto::policy::Policy;
 use futures::{TryFutureExt as _, TryStreamExt};
 use s3s::crypto::{Checksum as _, Md5};
@@ -207,7 +207,7 @@ fn verify(call: &Call, upload: &UploadRecord, parts: &[&Object], record: &mut Ob
 async fn assemble(call: &Call, parts: &[&Object], policy: Policy) -> Result<Content> {
     let (staged, file) = match stage(call, None, policy).await {
         // The parts were acknowledged, and have taken their owner over the quota. A clone is not refused.
-        Err(error) if OverQuota::of_error(&error).is_some() => {
+        Err(error) if error.is_owner_quota() => {
             stage(call, parts.first().map(|part| &part.attr), policy).await?
         }
         staged => staged?,

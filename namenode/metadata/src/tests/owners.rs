@@ -4,7 +4,7 @@ mod meetings;
 mod model;
 
 use cairn_proto::ErrorCode;
-use cairn_proto::fs::{self, ListOwners, OverQuota, Owner, OwnerLimit, OwnerList, SetAttr, SetOwnerQuota};
+use cairn_proto::fs::{self, ListOwners, Owner, OwnerLimit, OwnerList, SetAttr, SetOwnerQuota};
 use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6};
 use cairn_proto::owner_quota::Audit;
 use cairn_proto::store::{Inode, OwnerTotal};
@@ -91,9 +91,9 @@ fn over(cluster: &TestCluster) -> Vec<Owner> {
     cluster.view(|view| owners::over(view).unwrap()).iter().filter_map(|usage| usage.owner).collect()
 }
 
-/// Returns the owner for whose limit something was refused.
-fn refused_for<T>(result: Result<T, Error>) -> Option<Owner> {
-    OverQuota::of_error(&result.err()?)?.owner
+/// Whether something was refused for the limit of this owner.
+fn is_refused_for<T>(owner: Owner, result: Result<T, Error>) -> bool {
+    result.is_err_and(|error| error.is_owner_quota() && error.detail.contains(&format!("{owner} has")))
 }
 
 /// Checks the totals as `cairn fsck` does, and calls `between` after each page.
@@ -178,7 +178,7 @@ fn the_default_applies_to_ordinary_users_without_their_own_limit() {
     assert_eq!(over(&cluster), [Owner::user(1000), Owner::user(ANNA), Owner::group(7)]);
     for (uid, is_refused) in [(999, false), (1000, true), (BEN, false)] {
         cluster.cred = user(uid);
-        assert_eq!(refused_for(cluster.create(&format!("g{uid}"))).is_some(), is_refused, "{uid}");
+        assert_eq!(is_refused_for(Owner::user(uid), cluster.create(&format!("g{uid}"))), is_refused, "{uid}");
     }
 }
 

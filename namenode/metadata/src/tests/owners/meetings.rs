@@ -48,9 +48,9 @@ fn an_owner_that_is_over_gets_no_new_inode_of_any_kind_from_any_caller() {
     for cred in [user(ANNA), root()] {
         cluster.cred = cred;
         for op in creations.clone() {
-            assert_eq!(refused_for(cluster.run(op.clone())), Some(anna()), "{op:?}");
+            assert!(is_refused_for(anna(), cluster.run(op.clone())), "{op:?}");
         }
-        assert_eq!(refused_for(cluster.commit_file(creating_commit(annas_file("new")))), Some(anna()));
+        assert!(is_refused_for(anna(), cluster.commit_file(creating_commit(annas_file("new")))));
     }
     assert_eq!(totals(&cluster, anna()), (100, 2));
 
@@ -65,7 +65,7 @@ fn existing_files_are_opened_and_written_and_a_refused_replacement_keeps_the_old
     let (mut cluster, file) = with_anna_over();
     limit(&mut cluster, anna(), None, Some(1));
     let replacing = CreateFile { exclusive: true, replace: true, ..annas_file("d/f") };
-    assert_eq!(refused_for(cluster.run(Op::Create(replacing))), Some(anna()));
+    assert!(is_refused_for(anna(), cluster.run(Op::Create(replacing))));
     assert_eq!(cluster.stat("d/f").map(|attr| (attr.inode, attr.size)), Ok((file, 100)));
     assert_eq!(cluster.create("d/f").unwrap_err().code, ErrorCode::Exists);
     cluster.run(annas_directories("d")).unwrap();
@@ -87,7 +87,7 @@ fn the_group_that_a_file_inherits_decides() {
 
     cluster.cred = user(ANNA);
     cluster.create("project/a").unwrap();
-    assert_eq!(refused_for(cluster.create("project/b")), Some(Owner::group(7)));
+    assert!(is_refused_for(Owner::group(7), cluster.create("project/b")));
     cluster.create("b").unwrap();
 }
 
@@ -201,7 +201,7 @@ fn an_owner_that_is_over_can_use_hadoops_trash_and_get_an_access_key() {
     let (mut cluster, _) = with_anna_over();
     cluster.run(annas_directories("d/.Trash/Current/d")).unwrap();
     cluster.rename("d/f", "d/.Trash/Current/d/f", RenameMode::Replace).unwrap();
-    assert_eq!(refused_for(cluster.create("d/.Trash/new")), Some(anna()));
+    assert!(is_refused_for(anna(), cluster.create("d/.Trash/new")));
 
     cluster.cred = root();
     cluster.mkdir(".s3").and_then(|_| cluster.mkdir(".s3/keys")).unwrap();
@@ -226,7 +226,7 @@ fn a_mirror_is_counted_and_refused_only_after_its_promotion() {
     assert_eq!(totals(&cluster, anna()), (100, 4));
 
     cluster.run(change(Step::Promote(Default::default()))).unwrap();
-    assert_eq!(refused_for(cluster.run(Op::Create(annas_file("m/d/g")))), Some(anna()));
+    assert!(is_refused_for(anna(), cluster.run(Op::Create(annas_file("m/d/g")))));
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn the_quota_of_a_directory_applies_too_and_its_refusal_counts_nothing() {
     let chunk = cluster.allocate();
     for refused in [cluster.create("d/g"), cluster.commit(file, vec![extent(100, chunk, 0, 1)])] {
         let error = refused.unwrap_err();
-        assert_eq!((error.code, OverQuota::of_error(&error)), (ErrorCode::QuotaExceeded, None));
+        assert_eq!((error.code, error.cause), (ErrorCode::QuotaExceeded, None));
     }
     assert_eq!(totals(&cluster, anna()), (100, 2));
 }

@@ -47,7 +47,9 @@ async fn file_over_quota(size: u64) -> (Group, Vec<Datanode>, Cluster, File) {
 /// Writes the byte before `end`. Returns the owner whose quota refuses it.
 async fn refuser(file: &File, end: u64) -> Option<fs::Owner> {
     let error = file.write_at(end - 1, vec![1].into()).await.err()?;
-    fs::OverQuota::of_error(&error).unwrap_or_else(|| panic!("{error}")).owner
+    let owners = [fs::Owner::user(USER), fs::Owner::group(GROUP)];
+    let refuser = owners.into_iter().find(|owner| over_bytes(*owner).error() == error);
+    Some(refuser.unwrap_or_else(|| panic!("{error:?}")))
 }
 
 #[tokio::test]
