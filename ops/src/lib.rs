@@ -21,6 +21,7 @@ mod listener;
 pub mod metrics;
 pub mod names;
 pub mod notice;
+pub mod owner_quota;
 mod remedy;
 pub mod repair;
 pub mod status;

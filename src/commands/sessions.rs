@@ -60,7 +60,8 @@ pub struct Description<'a> {
     pub host: &'a str,
     /// Its process there.
     pub pid: &'a str,
-    version: &'a str,
+    /// Its version; empty if it names none.
+    pub version: &'a str,
     /// Directory of a mount.
     place: &'a str,
 }

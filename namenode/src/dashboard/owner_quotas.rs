@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use cairn_ops::owner_quota::{self, Label};
 use cairn_proto::fs::owner::Id;
 use cairn_proto::fs::{Cred, ListOwners, Owner, OwnerUsage, answer, query};
 use cairn_proto::limits::LEVEL_0_6;
@@ -59,15 +60,10 @@ fn of_user(member: &Member, cred: &Cred) -> Result<Selection, ApiResponse> {
 }
 
 fn describe(usage: &OwnerUsage, names: &mut Owners) -> Option<Value> {
-    let (kind, id, name) = match usage.owner?.id? {
-        Id::Uid(uid) => ("user", uid, names.user(uid)),
-        Id::Gid(gid) => ("group", gid, names.group(gid)),
+    let label = match usage.owner?.id? {
+        Id::Uid(uid) => Label::user(uid, names.user(uid)),
+        Id::Gid(gid) => Label::group(gid, names.group(gid)),
         Id::DefaultUser(_) => return None,
     };
-    let limit = usage.limit.unwrap_or_default();
-    Some(json!({
-        "kind": kind, "id": id, "name": name, "bytes": usage.bytes, "inodes": usage.inodes,
-        "max_bytes": limit.max_bytes, "max_inodes": limit.max_inodes, "default": usage.is_default,
-        "over": usage.over().is_some(),
-    }))
+    Some(owner_quota::as_json(usage, &label))
 }

@@ -10,12 +10,18 @@ use cairn_cli::quoting::one_line;
 use cairn_engine::fs::owner::Id;
 use cairn_engine::fs::{ListOwners, Owner, OwnerLimit, OwnerList, OwnerUsage, SetOwnerQuota};
 use cairn_engine::{Error, ErrorCode};
+use cairn_ops::owner_quota::{self, Label};
+use cairn_proto::session_name;
 use cairn_proto::sort::SharedSort;
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::percent;
+use crate::commands::sessions::Description;
 use crate::names::Names;
+
+/// Major and minor number of the first version whose clients enforce the limits.
+const FIRST_ENFORCING_VERSION: [u32; 2] = [0, 6];
 
 /// The options that name an owner instead of directories.
 #[derive(Args)]
@@ -73,13 +79,16 @@ pub async fn change(client: &Client, args: &OwnerArgs, request: SetOwnerQuota, j
     let owner = args.resolve(&names)?;
     let request = SetOwnerQuota { owner: Some(owner), ..request };
     client.cluster().set_owner_quota(client.cred(), request).await.map_err(explained)?;
+    if request.set.is_some() {
+        warn_of_old_clients(client).await;
+    }
 
     let report = match owner.id {
         Some(Id::DefaultUser(_)) => over_default(list_all(client).await?),
         _ => list_one(client, owner).await?.into(),
     };
     let over = report.owners.iter().filter(|usage| usage.over().is_some());
-    let over = Vec::from_iter(over.map(|usage| Label::of(usage, &mut names).to_string()));
+    let over = Vec::from_iter(over.map(|usage| shown(usage, &mut names)));
     if !over.is_empty() {
         let over = over.join(", ");
         client
@@ -87,6 +96,28 @@ pub async fn change(client: &Client, args: &OwnerArgs, request: SetOwnerQuota, j
             .note(format!("over the limit now: {over}; they get no new files until they have made room"));
     }
     report.print(client, &mut names, json)
+}
+
+/// Says if clients are connected that let files grow beyond a limit.
+async fn warn_of_old_clients(client: &Client) {
+    // The limit is set, so a failure here is not one of the command.
+    let sessions = client.cluster().all_sessions().await.unwrap_or_default();
+    if sessions.iter().any(|session| ignores_limits(&session.client)) {
+        client.report.note(
+            "the limit does not stop all writes: mounts or gateways before 0.6.0 are connected, and let files \
+             grow; find them with `cairn sessions`, and upgrade them",
+        );
+    }
+}
+
+/// Whether the client of the session with this name is too old to enforce limits.
+fn ignores_limits(session: &str) -> bool {
+    let numbers = Description::parse(session).version.split('.').map_while(|number| number.parse().ok());
+    match Vec::from_iter(numbers)[..] {
+        [major, minor, ..] => [major, minor] < FIRST_ENFORCING_VERSION,
+        // The first mounts name no version. A program that uses the library chooses its own name.
+        _ => session_name::is_mount(session),
+    }
 }
 
 /// Shows one owner, or the default.
@@ -161,27 +192,18 @@ fn over_default(mut all: OwnerList) -> Report {
     Report { default_limit: Some(all.default_limit.unwrap_or_default()), ..all.into() }
 }
 
-/// How an owner is shown.
-struct Label {
-    kind: &'static str,
-    id: u32,
-    name: String,
-}
-
-impl Label {
-    fn of(usage: &OwnerUsage, names: &mut Names) -> Label {
-        match usage.owner.and_then(|owner| owner.id) {
-            Some(Id::Uid(id)) => Label { kind: "user", id, name: names.user(id) },
-            Some(Id::Gid(id)) => Label { kind: "group", id, name: names.group(id) },
-            Some(Id::DefaultUser(_)) | None => Label { kind: "unknown", id: 0, name: String::new() },
-        }
+fn label(usage: &OwnerUsage, names: &mut Names) -> Label {
+    match usage.owner.and_then(|owner| owner.id) {
+        Some(Id::Uid(uid)) => Label::user(uid, names.user(uid)),
+        Some(Id::Gid(gid)) => Label::group(gid, names.group(gid)),
+        Some(Id::DefaultUser(_)) | None => Label { kind: "unknown", id: 0, name: String::new() },
     }
 }
 
-impl std::fmt::Display for Label {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", self.kind, one_line(&self.name))
-    }
+/// Returns the owner as a text names it: `user anna`.
+fn shown(usage: &OwnerUsage, names: &mut Names) -> String {
+    let Label { kind, name, .. } = label(usage, names);
+    format!("{kind} {}", one_line(&name))
 }
 
 impl Report {
@@ -221,7 +243,7 @@ impl Report {
                 bytes(limit),
                 percent(usage.bytes, limit.max_bytes),
                 self.state(usage).into(),
-                format!("{}{source}", Label::of(usage, names)),
+                format!("{}{source}", shown(usage, names)),
             ]);
         }
         table.render(0)
@@ -238,18 +260,15 @@ impl Report {
 
     fn as_json(&self, names: &mut Names) -> Value {
         let default = self.default_limit.map(
-            |limit| json!({ "kind": "default", "max_bytes": limit.max_bytes, "max_inodes": limit.max_inodes, "counting": self.is_counting }),
+            |limit| json!({ "kind": "default", "max_bytes": limit.max_bytes, "max_inodes": limit.max_inodes }),
         );
-        let owners = self.owners.iter().map(|usage| {
-            let (Label { kind, id, name }, limit) =
-                (Label::of(usage, names), usage.limit.unwrap_or_default());
-            json!({
-                "kind": kind, "id": id, "name": name, "bytes": usage.bytes, "inodes": usage.inodes,
-                "max_bytes": limit.max_bytes, "max_inodes": limit.max_inodes, "default": usage.is_default,
-                "over": usage.over().is_some(), "counting": self.is_counting,
-            })
-        });
-        default.into_iter().chain(owners).collect()
+        let owners = self.owners.iter().map(|usage| owner_quota::as_json(usage, &label(usage, names)));
+
+        let mut rows = Vec::from_iter(default.into_iter().chain(owners));
+        for row in &mut rows {
+            row["counting"] = self.is_counting.into();
+        }
+        rows.into()
     }
 }
 
@@ -277,6 +296,18 @@ mod tests {
         let report = over_default(OwnerList { owners, default_limit: Some(LIMIT), ..OwnerList::default() });
 
         assert_eq!((report.default_limit, report.owners), (Some(LIMIT), vec![user(1002, 101)]));
+    }
+
+    #[test]
+    fn only_clients_before_0_6_ignore_limits() {
+        for old in ["cairn-mount@a:1 0.5.0 /mnt", "cairn-s3@a:1 0.2.0", "cairn-mount@a:1"] {
+            assert!(ignores_limits(old), "{old}");
+        }
+        for other in
+            ["cairn-mount@a:1 0.6.0 /mnt", "cairn-hdfs@a:1 0.10.0", "cairn-s3@a:1 1.0.0", "my program"]
+        {
+            assert!(!ignores_limits(other), "{other}");
+        }
     }
 
     #[test]
