@@ -77,13 +77,11 @@ fn an_smb_client_and_the_command_read_each_others_files() {
 fn an_nfs_client_and_the_command_read_each_others_files() {
     let Some(cluster) = cluster_for_sharing(&["ganesha.nfsd", "nfs-cp"]) else { return };
 
-    cluster.ok(&["share", "nfs", "/projects", "--clients", "127.0.0.1"]);
-    let _server = serve(&cluster, "nfs", 2049);
+    let _server = serve_nfs(&cluster);
 
-    let url = |name: &str| format!("nfs://127.0.0.1/projects/{name}?version=4");
     let copy = |from: &str, to: &str| run(Command::new("nfs-cp").args([from, to]));
-    check_upload(&cluster, NFS_WRITE_BYTES, |local| copy(local, &url("uploaded")));
-    check_download(&cluster, |local| copy(&url("stored"), local));
+    check_upload(&cluster, NFS_WRITE_BYTES, |local| copy(local, &nfs_url("uploaded")));
+    check_download(&cluster, |local| copy(&nfs_url("stored"), local));
 }
 
 #[test]
@@ -117,8 +115,7 @@ fn an_nfs_server_keeps_its_name_until_it_is_cut_off_and_replaced() {
 #[test]
 fn an_nfs_server_that_hangs_is_not_listed_as_serving() {
     let Some(cluster) = cluster_for_sharing(&["ganesha.nfsd"]) else { return };
-    cluster.ok(&["share", "nfs", "/projects", "--clients", "127.0.0.1"]);
-    let server = serve(&cluster, "nfs", 2049);
+    let server = serve_nfs(&cluster);
     await_state(&cluster, "serving");
 
     kill(Pid::from_raw(server.0.id().cast_signed()), Signal::SIGSTOP).unwrap();
@@ -172,6 +169,17 @@ fn serve(cluster: &Cluster, protocol: &str, port: u16) -> Killed {
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
     });
     server
+}
+
+/// Shares `/projects` with this machine, whose root acts as nobody there.
+pub fn serve_nfs(cluster: &Cluster) -> Killed {
+    cluster.ok(&["share", "nfs", "/projects", "--clients", "127.0.0.1"]);
+    serve(cluster, "nfs", 2049)
+}
+
+/// Returns the name by which `nfs-cp` knows a file of that share.
+pub fn nfs_url(name: &str) -> String {
+    format!("nfs://127.0.0.1/projects/{name}?version=4")
 }
 
 /// Shares `/projects` with the user nobody. Every machine has this user, so /etc can stay as it is.

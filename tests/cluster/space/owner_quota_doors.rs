@@ -1,4 +1,4 @@
-//! A user who is over the quota, at each door: mounts, SMB, S3, HDFS and the commands.
+//! A user who is over the quota, at each door: mounts, SMB, NFS, S3, HDFS and the commands.
 
 use std::fs::{self, File, Permissions};
 use std::io::{ErrorKind, Write};
@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use crate::gateways::hdfs::web::Web;
 use crate::gateways::s3::client::S3;
 use crate::gateways::s3::multipart::Upload;
-use crate::gateways::sharing::{cluster_for_sharing, serve_smb_to_nobody, smbclient};
+use crate::gateways::sharing::{cluster_for_sharing, nfs_url, serve_nfs, serve_smb_to_nobody, smbclient};
 use crate::support::one_mount::mounted;
 use crate::support::prerequisites::{is_installed, missing};
 use crate::support::two_mounts::{open, wait_until};
@@ -63,6 +63,13 @@ fn refuses_growth(path: &Path) -> bool {
     appended.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::QuotaExceeded)).is_err()
 }
 
+/// Checks that `df` shows a user who is over the quota the room of the cluster.
+fn check_df_ignores_the_limit(directory: &Path) {
+    let df = shell(ANNA, directory, "df --block-size=1 --output=avail . | tail -n 1");
+    let available = String::from_utf8_lossy(&df.stdout).trim().parse::<usize>();
+    assert!(available.is_ok_and(|bytes| bytes > LARGE), "{df:?}");
+}
+
 /// Checks that `cairn put` replaces a small file in one step, and leaves a large one alone: its draft is a new file.
 fn check_put_over_files(cluster: &Cluster) {
     let program = cluster.scratch("cairn");
@@ -99,6 +106,7 @@ fn saves_on_a_mount_leave_the_old_or_the_new_content() {
     put_over_quota(&cluster, "/w", "7000");
     let directory = point.join("w");
     wait_until("the mount's refusal", || refuses_growth(&directory.join("ballast")));
+    check_df_ignores_the_limit(&directory);
 
     for (name, length) in [("small", SMALL), ("large", LARGE)] {
         let stored = || cluster.ok(&["cat", &format!("/w/{name}")]);
@@ -165,8 +173,9 @@ fn saves_on_a_mount_leave_the_old_or_the_new_content() {
 }
 
 #[test]
-fn saves_over_smb_store_the_new_content() {
-    let Some(cluster) = cluster_for_sharing(&["smbd", "smbpasswd", "smbclient"]) else { return };
+fn shares_refuse_new_files_and_saves_over_smb_store_the_new_content() {
+    let programs = ["smbd", "smbpasswd", "smbclient", "ganesha.nfsd", "nfs-cp"];
+    let Some(cluster) = cluster_for_sharing(&programs) else { return };
     put_over_quota(&cluster, "/projects", "nobody");
     let _server = serve_smb_to_nobody(&cluster);
     let local = cluster.scratch("saved");
@@ -186,6 +195,23 @@ fn saves_over_smb_store_the_new_content() {
         let said = save(name, &new);
         assert!(cluster.ok(&["cat", &format!("/projects/{name}")]) == new, "{said}");
     }
+
+    check_refusal_over_nfs(&cluster);
+}
+
+/// Checks that an NFS client is told of the quota of nobody, and creates its file once the limit is lifted.
+fn check_refusal_over_nfs(cluster: &Cluster) {
+    let _server = serve_nfs(cluster);
+    let local = cluster.scratch("sent");
+    fs::write(&local, "text").unwrap();
+    let upload = || Command::new("nfs-cp").args([text(&local), &nfs_url("new")]).output().unwrap();
+
+    let refused = upload();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("NFS4ERR_DQUOT"), "{refused:?}");
+
+    cluster.ok(&["quota", "clear", "--user", "nobody"]);
+    wait_until("room", || upload().status.success());
+    assert_eq!(cluster.ok(&["cat", "/projects/new"]), "text");
 }
 
 #[test]

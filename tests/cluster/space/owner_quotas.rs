@@ -80,6 +80,7 @@ fn an_administrator_limits_owners_and_users_see_only_their_own_usage() {
     let group = boss.json("quota clear --group 7100 --inodes");
     assert_eq!((&group[0]["max_bytes"], &group[0]["max_inodes"]), (&(1 << 30).into(), &Value::Null));
     bob.ok("mkdir /lab/more");
+    a_restore_clones_files_and_reports_what_is_refused(&boss, &bob);
 
     assert_eq!(boss.json("quota ls"), json!([]), "it lists only directories");
     assert_eq!(boss.json("fsck /")["wrong_records"], 0);
@@ -114,6 +115,7 @@ fn the_default_names_those_who_are_over(boss: &Caller, anna: &Caller) {
     let set = boss.cluster.run(&boss.args("quota set --user-default --bytes 500"));
     let note = String::from_utf8_lossy(&set.stderr);
     assert!(set.status.success() && note.contains("over the limit now: user anna;"), "{note}");
+    assert!(!note.contains("cairn sessions"), "no client is old: {note}");
 
     let all = boss.json("quota ls --owners");
     let users = all.as_array().unwrap().iter().filter(|row| row["kind"] == "user");
@@ -152,6 +154,22 @@ fn a_refusal_says_what_helps(anna: &Caller, bob: &Caller) {
     anna.ok("trash empty");
     anna.cluster.wait_for("the purge", |_| anna.json("quota get --me")[0]["over"] == false);
     anna.ok("mkdir /lab/again");
+}
+
+fn a_restore_clones_files_and_reports_what_is_refused(boss: &Caller, bob: &Caller) {
+    bob.ok("mkdir /lab/more/directory");
+    bob.ok("cp /lab/7002 /lab/more/file");
+    boss.ok("snapshot create /lab/more then");
+    bob.ok("rm -r /lab/more/directory /lab/more/file");
+    boss.ok("quota set --user 7002 --inodes 1");
+
+    let report = bob.fails("snapshot restore /lab/more then");
+    assert!(report.contains("/lab/more/directory: quota exceeded: user 7002"), "{report}");
+    assert_eq!(bob.ok("ls /lab/more"), "file\n");
+
+    boss.ok("quota clear --user 7002 --inodes");
+    bob.ok("snapshot restore /lab/more then");
+    assert_eq!(bob.ok("ls /lab/more"), "directory\nfile\n");
 }
 
 #[test]

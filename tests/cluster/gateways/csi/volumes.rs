@@ -76,6 +76,18 @@ fn check_filled(pod: &Path, content: &str) {
     assert_eq!(fs::metadata(pod).unwrap().gid(), 8);
 }
 
+/// Checks that a pod gets no new file while the volume's group is over its quota, although the volume has room.
+fn check_quota_of_group(driver: &Driver, pod: &Path) {
+    let probe = pod.join("probe");
+    let create = || fs::write(&probe, "").and_then(|()| fs::remove_file(&probe));
+
+    driver.cluster.ok(&["quota", "set", "--group", "8", "--inodes", "1"]);
+    wait_until("the refusal", || create().is_err_and(|error| error.raw_os_error() == Some(libc::EDQUOT)));
+
+    driver.cluster.ok(&["quota", "clear", "--group", "8"]);
+    wait_until("room", || create().is_ok());
+}
+
 #[test]
 fn a_volume_is_shared_limited_copied_and_outlived_by_its_snapshot() {
     let Some(driver) = Driver::up() else { return };
@@ -111,6 +123,7 @@ fn a_volume_is_shared_limited_copied_and_outlived_by_its_snapshot() {
     assert_eq!(code(&driver.expand("a", i64::MAX, 0)), Code::OutOfRange);
     wait_until("the new size", || driver.stats(&volume, "pod").unwrap().usage[0].total == 4 * MIB);
     write_large("large").unwrap();
+    check_quota_of_group(&driver, &pod);
 
     let snapshot = driver.snapshot("a", "s").unwrap();
     assert_eq!((driver.snapshot("a", "s").unwrap(), snapshot.size_bytes), (snapshot, 4 * MIB));

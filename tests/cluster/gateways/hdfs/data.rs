@@ -11,9 +11,11 @@ use cairn_hdfs::proto::{
     GetBlockLocationsRequest, GetBlockLocationsResponse, LocatedBlock, LocatedBlocks, RecoverLeaseRequest,
     RecoverLeaseResponse, Status, UpdateBlockForPipelineRequest, UpdateBlockForPipelineResponse,
 };
+use cairn_proto::owner_quota::FREE_FILE_BYTES;
 
 use super::client::{Exception, Gateway, RpcClient, cluster_with_gateway};
 use crate::support::isolation::become_cluster_root;
+use crate::support::two_mounts::wait_until;
 use crate::support::{Cluster, keep_checking, text};
 use stream::BlockWriter;
 
@@ -169,6 +171,33 @@ fn the_bytes_of_blocks_count_for_the_user_of_the_token() {
     assert_eq!(stream::read(block, 0, 3000).unwrap(), data);
     crate::monitoring::users::wait_for_bytes(&cluster, 61_045, 0, 3000);
     crate::monitoring::users::wait_for_bytes(&cluster, 61_046, 3000, 0);
+
+    check_block_over_quota(&cluster, &mut rpc, "61045");
+}
+
+/// Checks that a user who is over the quota gets no block beyond the free size, and keeps the one before it.
+fn check_block_over_quota(cluster: &Cluster, rpc: &mut RpcClient, uid: &str) {
+    const PACKET_BYTES: usize = 1 << 19;
+    let data = bytes(FREE_FILE_BYTES as usize);
+    let mut file = Writing::with_blocks_of(FREE_FILE_BYTES, rpc, "/w/large", "one", CREATE).unwrap();
+    cluster.ok(&["quota", "set", "--user", uid, "--bytes", "1"]);
+
+    let block = file.add_block(rpc).unwrap();
+    let mut writer = BlockWriter::create(&block, "one").unwrap();
+    for (number, packet) in data.chunks(PACKET_BYTES).enumerate() {
+        writer.write(number as i64, number * PACKET_BYTES, packet);
+    }
+    writer.write((data.len() / PACKET_BYTES) as i64, data.len(), &[]);
+    file.finished(&block, data.len());
+
+    // Until the gateway has the leader's list, each call gets the same next block.
+    wait_until("the refusal", || file.add_block(rpc).is_err());
+    let refusal = file.add_block(rpc).unwrap_err();
+    assert_eq!(class(&refusal), "DSQuotaExceededException");
+    assert!(refusal.message.contains(&format!("user {uid}")), "{refusal:?}");
+
+    assert!(file.complete(rpc).unwrap());
+    assert!(content(cluster, "/w/large") == data);
 }
 
 #[test]
