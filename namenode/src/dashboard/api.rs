@@ -7,8 +7,9 @@ use cairn_ops::health::liveness_name;
 use cairn_ops::metrics::{Histogram, OpHistograms};
 use cairn_ops::status::{as_json, disk_json};
 use cairn_proto::fs::{
-    ChunkInfo, ChunkState, ClientTraffic, ClusterStatus, Cred, DatanodeInfo, GetLayout, ListQuotas, NodeRef,
-    Query, ReplicaInfo, TrafficCounts, TrafficList, TreeUsage, UserTraffic, answer, query,
+    ChunkInfo, ChunkState, ClientTraffic, ClusterStatus, Cred, DatanodeInfo, GetLayout, ListQuotas,
+    ListSettings, NodeRef, Query, ReplicaInfo, SettingInfo, TrafficCounts, TrafficList, TreeUsage,
+    UserTraffic, answer, query,
 };
 use cairn_proto::sort::SharedSort;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
@@ -18,7 +19,7 @@ use super::history::Counters;
 use super::listing::{self, Order};
 use super::metrics::status;
 use super::owners::Owners;
-use super::{affected, gateways, owner_quotas, restorable};
+use super::{affected, countdown, gateways, owner_quotas, restorable, slow_motion};
 use crate::membership::member::Member;
 use crate::replication::{FinishedCopy, HealthCounts};
 
@@ -107,7 +108,7 @@ pub async fn answer(member: Arc<Member>, cred: Cred, request: ApiRequest) -> Api
 fn value(member: &Member, cred: &Cred, request: &ApiRequest) -> Result<Value, ApiResponse> {
     let status = || status(member).ok_or_else(|| ApiResponse::refusal(503, "the status cannot be read"));
     match request {
-        ApiRequest::Sample => Ok(sample(member, status()?)),
+        ApiRequest::Sample => Ok(sample(member, status()?, &settings(member)?)),
         ApiRequest::Counters => Ok(json!(Counters::of(&status()?))),
         ApiRequest::Disks => {
             let describe = |node: &DatanodeInfo| {
@@ -137,7 +138,16 @@ pub fn at(path: &[u8]) -> Option<NodeRef> {
     Some(NodeRef { inode: ROOT_INODE, path: below.to_vec().into() })
 }
 
-fn sample(member: &Member, mut status: ClusterStatus) -> Value {
+fn settings(member: &Member) -> Result<Vec<SettingInfo>, ApiResponse> {
+    match ask(member, &Cred::root(), query::Op::ListSettings(ListSettings {}))? {
+        answer::Result::Settings(list) => Ok(list.settings),
+        _ => Err(unreadable()),
+    }
+}
+
+fn sample(member: &Member, mut status: ClusterStatus, settings: &[SettingInfo]) -> Value {
+    let countdown = countdown::most_urgent(&status, settings);
+
     // They would be most of a large cluster's sample.
     status.datanodes.iter_mut().for_each(|node| node.disks.clear());
     let mut status = as_json(&status);
@@ -149,6 +159,8 @@ fn sample(member: &Member, mut status: ClusterStatus) -> Value {
     json!({
         "time_ms": member.replication.now_ms(),
         "status": status,
+        "countdown": countdown,
+        "repair_limit": slow_motion::repair_limit(settings),
         "last_log": member.group.last_log(),
         "chunks": { "width": width, "stretches": ranges.iter().map(counts).collect::<Vec<_>>() },
         "copied": member.replication.recent_copies().iter().map(finished_copy).collect::<Vec<_>>(),

@@ -15,6 +15,7 @@ pub(super) fn asset(path: &str) -> Option<HttpResponse> {
         "/app.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/app.js"))),
         "/chart.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/chart.js"))),
         "/control.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/control.js"))),
+        "/failover.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/failover.js"))),
         "/files.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/files.js"))),
         "/format.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/format.js"))),
         "/gateways.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/gateways.js"))),

@@ -8,6 +8,7 @@
 mod affected;
 mod api;
 mod assets;
+pub mod countdown;
 mod gateways;
 pub(crate) mod history;
 pub(crate) mod last_disks;
@@ -17,6 +18,7 @@ mod owner_quotas;
 mod owners;
 pub mod relay;
 mod restorable;
+pub mod slow_motion;
 mod sse;
 mod viewer;
 

@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::api::ApiResponse;
 use super::assets::asset;
+use super::slow_motion::{SLOW_MOTION_RATE, SlowMotion};
 use super::sse::SamplePublisher;
 use super::{
     HISTORY, LEADER_TIMEOUT, RETRY_INTERVAL, ask_leader, forward, into_http, parse_request, sample_event,
@@ -43,6 +44,11 @@ pub trait NodeControl: Send + Sync {
 
     /// Acts on the node with this name. The error is a message for the user.
     fn apply(&self, action: NodeAction, name: &str) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Sets the cluster's `repair_bytes_per_second`, or unsets it. The error is a message for the user.
+    fn limit_repair(&self, _bytes_per_second: Option<u64>) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(std::future::ready(Err("this dashboard cannot change settings".into())))
+    }
 }
 
 /// The dashboard below a secret path: every local user can connect to a loopback port, and a browser would send a cookie to
@@ -138,8 +144,30 @@ impl Namenodes {
     async fn sample(self: Arc<Namenodes>, control: Option<Arc<dyn NodeControl>>) -> String {
         let sample = self.answer(without_query("/api/sample")).await;
         let id = self.known.lock().as_ref().map(|known| known.leader_id);
+        let slow_motion = control.as_ref().and_then(|_| SlowMotion::of(&sample.json)).map(SlowMotion::name);
         let processes = control.map(|control| control.processes());
-        sample_event(&json!({ "id": id, "processes": processes }), &sample)
+        sample_event(&json!({ "id": id, "processes": processes, "slow_motion": slow_motion }), &sample)
+    }
+
+    /// Turns slow motion `on` or `off`, unless a user has set a rate.
+    async fn switch_slow_motion(
+        self: Arc<Namenodes>,
+        control: Arc<dyn NodeControl>,
+        state: Vec<u8>,
+    ) -> Result<(), String> {
+        let rate = match &state[..] {
+            b"on" => Some(SLOW_MOTION_RATE),
+            b"off" => None,
+            _ => return Err("`state` must be `on` or `off`".into()),
+        };
+        match SlowMotion::of(&self.answer(without_query("/api/sample")).await.json) {
+            Some(SlowMotion::On | SlowMotion::Off) => control.limit_repair(rate).await,
+            Some(SlowMotion::Overridden) => {
+                Err("another rate of repair is set; `cairn config unset repair_bytes_per_second` removes it"
+                    .into())
+            }
+            None => Err("no leader reports the rate of repair; see `cairn status`".into()),
+        }
     }
 }
 
@@ -171,14 +199,19 @@ impl StatusSource for DashboardRelay {
     }
 
     fn action(&self, request: HttpRequest) -> Option<BoxFuture<'static, HttpResponse>> {
-        let action = match below(self.secret, &request.path) {
-            None => return Some(Box::pin(std::future::ready(lacks_secret()))),
-            Some("/api/kill") => NodeAction::Kill,
-            Some("/api/start") => NodeAction::Start,
-            Some(_) => return None,
+        let Some(path) = below(self.secret, &request.path) else {
+            return Some(Box::pin(std::future::ready(lacks_secret())));
         };
-        let name = request.value("node").unwrap_or_default();
-        let applied = self.control.as_ref()?.apply(action, &String::from_utf8_lossy(&name));
+        let control = self.control.clone()?;
+        let value = |name| request.value(name).unwrap_or_default();
+        let applied = match path {
+            "/api/kill" => control.apply(NodeAction::Kill, &String::from_utf8_lossy(&value("node"))),
+            "/api/start" => control.apply(NodeAction::Start, &String::from_utf8_lossy(&value("node"))),
+            "/api/slow-motion" => {
+                Box::pin(Arc::clone(&self.namenodes).switch_slow_motion(control, value("state")))
+            }
+            _ => return None,
+        };
         Some(Box::pin(async move {
             into_http(match applied.await {
                 Ok(()) => ApiResponse::of(json!({})),

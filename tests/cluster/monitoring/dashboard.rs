@@ -6,6 +6,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use cairn_proto::version::VERSION;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::support::browser::Browser;
@@ -16,6 +18,7 @@ use crate::support::{Cluster, Killed, make_file, text};
 /// A name that would be an element if the page took it for markup.
 const MARKUP: &str = "<img>&amp;";
 const NAMES: &str = "#listing td:first-child";
+const LEADER: &str = "#group [data-state=leader] .name";
 const DESKTOP: (u32, u32) = (1200, 1020);
 const PHONE: (u32, u32) = (375, 1400);
 
@@ -46,6 +49,11 @@ fn post(page: &mut Browser, url: &str, has_header: bool) -> Value {
     page.evaluate(&format!(
         "fetch('{url}', {{ method: 'POST', headers: {headers} }}).then((all) => all.status)"
     ))
+}
+
+/// Returns the rate of repair that is set in the cluster.
+fn repair_limit(page: &mut Browser) -> Value {
+    page.evaluate("fetch('api/sample').then((all) => all.json()).then((sample) => sample.repair_limit)")
 }
 
 /// Waits until a namenode's history has a point at which bytes were written. `meanwhile` runs before each look.
@@ -102,13 +110,15 @@ fn the_dashboard_answers_an_administrators_questions() {
     nodes_have_versions_and_disks(&mut page, &cluster);
     directories_have_sizes_and_owners(&mut page, &cluster);
     assert_eq!(post(&mut page, "api/kill?node=dn1", true), 405, "a namenode has no actions");
-    assert_eq!(page.texts(".kill"), [""; 0]);
+    assert_eq!(post(&mut page, "api/slow-motion?state=on", true), 405);
+    assert_eq!(page.texts(".kill, #slow-motion:not([hidden])"), [""; 0]);
     visit(&mut page, "Activity");
     page.wait_for("#clients-rows .name", |names| names.iter().any(|name| name.starts_with("cairn-events@")));
     page.wait_for("#users-rows td:nth-child(2) .sub", |sums| {
         sums.first().is_some_and(|sum| sum != "0 in all")
     });
     a_large_cluster_fits_on_the_page(&mut page);
+    chunks_that_are_being_counted_are_not_healthy(&mut page);
     assert_eq!(page.texts("main img"), [""; 0], "a name has become markup");
     assert_eq!(page.errors, [""; 0]);
 }
@@ -176,10 +186,15 @@ fn a_user_kills_datanodes_and_finds_the_files_and_the_way_back() {
     assert_eq!(post(&mut page, "api/kill?node=dn1", false), 405);
     assert_eq!(post(&mut page, "api/kill?node=--help", true), 400);
 
+    // The switch leaves the user's own rate alone.
+    page.click("#slow-motion:not([hidden])", "");
+    page.wait_for("#action-error", |errors| errors[0].contains("another rate of repair is set"));
+    assert_eq!(post(&mut page, "api/slow-motion?state=off", true), 400);
+    assert_eq!(repair_limit(&mut page), 1048576);
+
     // Copies flow between the survivors.
     press(&mut page, "#picture", "Kill dn2");
     page.wait_for("#parcels rect", |parcels| !parcels.is_empty());
-    page.screenshot("dashboard");
     page.wait_for(".node.fallen .name", |names| names == ["dn2"]);
     page.wait_for("[data-code=DATANODES_DEAD] h2", |titles| titles.concat().contains("dn2"));
     cluster.ok(&["config", "set", "repair_bytes_per_second", "0"]);
@@ -212,7 +227,6 @@ fn a_user_kills_datanodes_and_finds_the_files_and_the_way_back() {
 }
 
 fn the_mark_follows_the_leader(page: &mut Browser) {
-    const LEADER: &str = "#group [data-state=leader] .name";
     page.wait_for("#namenodes-rows .name", |names| names == ["nn1", "nn2", "nn3"]);
 
     let first = page.wait_for(LEADER, |names| names.len() == 1).remove(0);
@@ -228,6 +242,74 @@ fn the_mark_follows_the_leader(page: &mut Browser) {
         press(page, "#warnings", &format!("Start {name}"));
     }
     page.wait_for("#health", |health| health == ["healthy"]);
+}
+
+/// The cluster and the data are those of the README, whose picture this takes.
+#[test]
+fn a_user_kills_a_datanode_and_watches_the_repair_in_slow_motion() {
+    let Some(mut page) = Browser::start() else { return };
+    let cluster = Cluster::up(&["--namenodes", "3", "--datanodes=4", "--chunk-size=1m", "--capacity=256m"]);
+    let file = cluster.scratch("file");
+    make_file(&file, 64 << 20, 1);
+    cluster.ok(&["put", text(&file), "/random"]);
+    cluster.wait_healed();
+    let _first = open_relay(&mut page, &cluster, &[]);
+
+    // The switch is guarded as the buttons are, and another dashboard shows its state.
+    assert_eq!(post(&mut page, "/api/slow-motion?state=on", true), 403);
+    assert_eq!(post(&mut page, "api/slow-motion?state=on", false), 405);
+    assert_eq!(post(&mut page, "api/slow-motion?state=1", true), 400);
+    page.click("#slow-motion[aria-checked=false]:not([hidden])", "");
+    page.wait_for("#slow-motion[aria-checked=true]", |switches| switches.len() == 1);
+    let _second = open_relay(&mut page, &cluster, &[]);
+    page.emulate(DESKTOP, "light");
+    page.wait_for("#slow-motion[aria-checked=true]", |switches| switches.len() == 1);
+
+    press(&mut page, "#picture", "Kill dn2");
+    page.screenshot("countdown");
+    page.wait_for("#parcels rect", |parcels| !parcels.is_empty());
+    page.screenshot("dashboard");
+    page.click("#slow-motion", "");
+    page.wait_for("#slow-motion[aria-checked=false]:not([hidden])", |switches| switches.len() == 1);
+    assert_eq!(repair_limit(&mut page), Value::Null);
+    cluster.wait_healed();
+
+    an_election_is_no_alarm_unless_it_lasts(&mut page, &cluster);
+    the_countdown_follows_the_settings(&mut page, &cluster);
+    assert_eq!(page.errors, [""; 0]);
+}
+
+/// A frozen follower holds up the election, and the test moves the page's clock.
+fn an_election_is_no_alarm_unless_it_lasts(page: &mut Browser, cluster: &Cluster) {
+    let leader = cluster.leader();
+    let follower = Pid::from_raw(cluster.pid(if leader == "nn1" { "nn2" } else { "nn1" }) as i32);
+    page.evaluate("performance.now = () => 0");
+    kill(follower, Signal::SIGSTOP).unwrap();
+    cluster.kill(&leader);
+    page.wait_for("main.stale #health", |health| health == ["waiting for a leader"]);
+    assert_eq!(page.texts(LEADER), [""; 0]);
+    page.screenshot("failover");
+
+    page.evaluate("performance.now = () => 1e9");
+    page.wait_for("main.stale #health", |health| health == ["unreachable"]);
+
+    kill(follower, Signal::SIGCONT).unwrap();
+    page.wait_for(LEADER, |names| names.len() == 1);
+    page.screenshot("counting");
+}
+
+fn the_countdown_follows_the_settings(page: &mut Browser, cluster: &Cluster) {
+    cluster.start("dn2");
+    page.wait_for("#picture [data-liveness=live]", |live| live.len() == 4);
+    cluster.ok(&["config", "set", "dead_after_ms", "3000000"]);
+    cluster.kill("dn3");
+    page.wait_for("#countdown", |texts| texts[0].starts_with("dn3 is silent; repair begins in 4"));
+    assert!(!page.texts("#repair")[0].contains("idle"));
+
+    cluster.ok(&["config", "set", "repair_bytes_per_second", "1"]);
+    page.wait_for("#countdown", |texts| texts[0].starts_with("dn3 is silent; repair is paused"));
+    cluster.start("dn3");
+    page.wait_for("#countdown", |texts| texts == [""]);
 }
 
 fn all_pages_fit_on_a_phone(page: &mut Browser, cluster: &Cluster, file: &str) {
@@ -360,7 +442,7 @@ fn a_large_cluster_fits_on_the_page(page: &mut Browser) {
             ({ ...one, node: index + 1, name: `<img>${index + 1}`, state: 'live', liveness: index === 776 ? 'dead' : 'live' }));
           sample.status.namenodes.forEach((node) => (node.name = node.address));
           nodes.update(sample, () => ({ read: 0, written: 0 }));
-          map.update({ width: 4096, stretches: Array.from({ length: 500 }, (_, index) => [+(index === 9), 0, 0, 2000, 0, 0]) }, sample.status.repair);
+          map.update({ width: 4096, stretches: Array.from({ length: 500 }, (_, index) => [+(index === 9), 0, 0, 2000, 0, 0]) }, { repair: {} });
           const all = (selector) => [...document.querySelectorAll(selector)].map((one) => one.textContent);
           const hosts = all('#datanodes-rows .name');
           const filter = Object.assign(document.getElementById('datanodes-filter'), { value: '#99' });
@@ -370,6 +452,18 @@ fn a_large_cluster_fits_on_the_page(page: &mut Browser) {
     );
     let caption = "600 cells; a cell is 1,667 chunks (the last is 1,468), in the colour of its worst";
     assert_eq!(seen, json!([20, "<img>777", caption, "<img>99", 600, 1]));
+}
+
+/// Has the page draw a scan that has found one chunk short and two whole, of five.
+fn chunks_that_are_being_counted_are_not_healthy(page: &mut Browser) {
+    let seen = page.evaluate(
+        "import('/map.js').then((map) => [{ counting: true }, { auditing: true }, {}].map((repair) => {
+          map.update({ width: 8, stretches: [[0, 0, 1, 2, 0, 0]] }, { repair, sealed_chunks: 5 });
+          return [...document.querySelectorAll('#map i')].map((cell) => cell.dataset.kind).join(' ');
+        }))",
+    );
+    let in_doubt = "few uncounted uncounted uncounted uncounted";
+    assert_eq!(seen, json!([in_doubt, in_doubt, "few whole whole"]));
 }
 
 #[test]

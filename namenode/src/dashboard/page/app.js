@@ -2,6 +2,7 @@
 
 import * as activity from "./activity.js";
 import * as control from "./control.js";
+import * as failover from "./failover.js";
 import * as files from "./files.js";
 import { at, bytes, clock, dateTime, fill, make, number, set } from "./format.js";
 import "./gateways.js";
@@ -41,13 +42,14 @@ function drawEvents(id, events, show) {
 
 function draw({ here, sample }) {
   at("main").classList.toggle("stale", Boolean(sample.error));
-  control.update(here.processes);
+  control.update(here);
   activity.update(sample);
   if (sample.error) {
-    summary.update(sample.summary, []);
+    summary.update(sample.summary === summary.DISCONNECTED ? sample.summary : failover.summaryOf(sample.summary), []);
     picture.pause();
     return;
   }
+  failover.end();
 
   // From here on, each node has the summary's `name` and `state`.
   const { status } = sample;
@@ -55,13 +57,13 @@ function draw({ here, sample }) {
   for (const role of ["datanodes", "namenodes"]) status[role].forEach((node, index) => Object.assign(node, words[role][index]));
   for (const node of status.namenodes) node.name = control.processAt(node.address)?.name ?? node.name;
 
-  summary.update(words, status.datanodes);
+  summary.update(words, status.datanodes, sample.countdown);
   at("insecure").hidden = status.certificates !== null;
   set("figure-files", number(status.files));
   set("figure-data", bytes(status.live_bytes));
   set("cluster", `cluster ${status.cluster_id}`);
   picture.update(sample);
-  map.update(sample.chunks, status.repair);
+  map.update(sample.chunks, status);
   nodes.update(sample, activity.nodeRates);
   files.update(status);
   upkeep.update(status);

@@ -1,20 +1,27 @@
-// The buttons that kill and start the nodes of a local cluster. Only `cairn dashboard` reports its processes.
+// The buttons that kill and start the nodes of a local cluster, and its switch for slow motion. Only `cairn dashboard` reports its processes.
 
-import { at, button, fill, make, query, set } from "./format.js";
+import { at, button, fill, make, query, set, withCode } from "./format.js";
 
 let processes = [];
 // The names of the nodes whose command has not ended.
 const pending = new Set();
 
+const slowMotion = at("slow-motion");
+
+/** Has the server act, and shows its refusal. `what` completes "Cannot". */
+async function post(resource, what) {
+  set("action-error", "");
+  try {
+    await query(resource, { method: "POST", headers: { "X-Cairn-Action": "1" } });
+  } catch (error) {
+    fill(at("action-error"), `Cannot ${what}: `, ...withCode(error.message));
+  }
+}
+
 async function act(verb, name, element) {
   element.disabled = true;
   pending.add(name);
-  set("action-error", "");
-  try {
-    await query(`${verb}?node=${encodeURIComponent(name)}`, { method: "POST", headers: { "X-Cairn-Action": "1" } });
-  } catch (error) {
-    set("action-error", `Cannot ${verb} ${name}: ${error.message}`);
-  }
+  await post(`${verb}?node=${encodeURIComponent(name)}`, `${verb} ${name}`);
   pending.delete(name);
 }
 
@@ -38,10 +45,19 @@ export function withNames(text) {
 /** The buttons of the stopped processes that are `wanted`. */
 export const startButtons = (wanted) => processes.filter((process) => !process.running && wanted(process)).map((process) => buttonOf(process, true));
 
-/** Draws the processes that are not in the picture. */
-export function update(all) {
-  processes = all ?? [];
+/** Draws the switch, and the processes that are not in the picture. */
+export function update(here) {
+  slowMotion.hidden = !here.slow_motion;
+  slowMotion.setAttribute("aria-checked", here.slow_motion === "on");
+
+  processes = here.processes ?? [];
   const others = processes.filter((process) => !["namenode", "datanode"].includes(process.role));
   at("processes").hidden = others.length === 0;
   fill(at("processes-list"), ...others.map((process) => make("li", "", make("span", "name", process.name), buttonOf(process), make("span", "sub", process.address))));
 }
+
+// Only a sample moves the switch, so it never shows a state that the cluster does not have.
+slowMotion.addEventListener("click", () => {
+  const state = slowMotion.getAttribute("aria-checked") === "true" ? "off" : "on";
+  post(`slow-motion?state=${state}`, `turn slow motion ${state}`);
+});

@@ -5,7 +5,7 @@ import { at, counted, fill, make, number, set } from "./format.js";
 /** The most cells that are drawn. */
 const MAX_CELLS = 600;
 
-/** From the worst to the harmless, as the leader counts them. */
+/** From the worst to the harmless, as the leader counts them. The last is the page's own. */
 const KINDS = [
   ["missing", "missing"],
   ["last", "one replica left"],
@@ -13,7 +13,15 @@ const KINDS = [
   ["whole", "healthy"],
   ["many", "surplus"],
   ["open", "being written"],
+  ["uncounted", "being counted"],
 ];
+
+/** The stretches while the leader counts: what its last scan found in order may not be so any more. */
+function inDoubt(stretches) {
+  return stretches.map(([missing, last, few, whole, many, open]) => [missing, last, few, 0, 0, open, whole + many]);
+}
+
+const total = (stretches) => stretches.flat().reduce((sum, count) => sum + count, 0);
 
 /** Counts of each kind in words: "2 missing, 7 healthy". */
 function inWords(counts) {
@@ -45,10 +53,15 @@ let cells = [];
 let chosen = null;
 
 /** Draws the chunks. The legend has no numbers: the map is older than the summary, and would contradict it. */
-export function update({ stretches, width }, { counting }) {
-  const all = stretches.flat().reduce((sum, count) => sum + count, 0);
+export function update({ stretches: scanned, width }, { repair, sealed_chunks: sealed, compaction }) {
+  const counting = repair.counting || repair.auditing;
+  const stretches = counting ? inDoubt(scanned) : scanned;
+  // A new leader has not scanned all chunks yet. The map leaves out garbage.
+  const unscanned = counting ? Math.max(sealed - (compaction?.dead_chunks ?? 0) - total(stretches), 0) : 0;
+  const all = total(stretches) + unscanned;
+  if (unscanned > 0) stretches.push([0, 0, 0, 0, 0, 0, unscanned]);
+
   set("chunks-total", `${counted(all, "chunk")}, ${counting ? "being counted: more may lack replicas" : "as of the last scan"}`);
-  map.closest(".card").classList.toggle("counting", counting);
   fill(at("chunks-legend"), ...KINDS.filter((_, kind) => stretches.some((stretch) => stretch[kind] > 0)).map(([kind, words]) => {
     const item = make("li", "", words);
     item.dataset.kind = kind;
@@ -76,7 +89,9 @@ function choose(index) {
   chosen = cell ? index : null;
   map.children[chosen]?.setAttribute("class", "chosen");
   const ids = cell && (cell.first === cell.last ? `chunk ${number(cell.first)}` : `among the ids ${number(cell.first)} to ${number(cell.last)}`);
-  set("map-text", cell ? `${ids}: ${inWords(cell.counts)}` : "");
+  // The ids of chunks that no scan has reached are not known.
+  const prefix = cell?.counts.at(-1) > 0 ? "" : `${ids}: `;
+  set("map-text", cell ? prefix + inWords(cell.counts) : "");
 }
 
 map.addEventListener("pointerover", (event) => event.target !== map && choose([...map.children].indexOf(event.target)));

@@ -113,8 +113,11 @@ function drawWarnings(all) {
   arrange(at("warnings"), [...warnings.values()].map((warning) => warning.element));
 }
 
-function drawRepair(repair) {
-  set("repair", repair?.text ?? "–");
+/** A countdown takes the place of "idle", and follows any other text. */
+function drawRepair(repair, countdown) {
+  fill(at("repair"), ...withCode(countdown && repair.state === "idle" ? "" : repair?.text ?? "–"));
+  fill(at("countdown"), ...withCode(countdown?.text ?? ""));
+
   mostBytesLeft = repair?.state === "idle" ? 0 : Math.max(mostBytesLeft, repair?.bytes_left ?? 0);
   const progress = at("repair-progress");
   progress.hidden = repair?.state !== "copying";
@@ -123,8 +126,8 @@ function drawRepair(repair) {
   progress.setAttribute("aria-valuenow", percent);
 }
 
-/** Draws a summary of a cluster with these datanodes. */
-export function update(summary, all) {
+/** Draws a summary of a cluster with these datanodes, and the countdown of a silent one. */
+export function update(summary, all, countdown) {
   datanodes = all;
   at("main").dataset.health = summary.health;
   document.title = summary.health === "healthy" ? "Cairn" : `Cairn: ${summary.health}`;
@@ -133,7 +136,7 @@ export function update(summary, all) {
   set("space", summary.space?.text ?? "");
   set("risk", summary.risk ?? "");
   drawWarnings(warningsOf(summary));
-  drawRepair(summary.repair);
+  drawRepair(summary.repair, countdown);
 }
 
 repeat("overview", 3000, () => Promise.all([...warnings.values()].map((warning) => warning.loadFiles())));
