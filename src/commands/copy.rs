@@ -9,7 +9,8 @@ use anyhow::{Result, bail};
 use cairn_cli::client::Client;
 use cairn_cli::exit::{self, Usage};
 use cairn_cli::path_error::{At, PathError};
-use cairn_cli::paths::{ClusterPath, address};
+use cairn_cli::paths::{ClusterPath, address, mounted};
+use cairn_cli::quoting::suggested_path;
 use cairn_engine::{ErrorCode, Policy};
 use cairn_proto::limits::MAX_REPLICATION;
 use cairn_transfer::overlap::overlaps;
@@ -129,12 +130,14 @@ pub async fn put(client: Client, args: Put) -> Result<()> {
 
 /// As [`put`]. `moves`: each source is removed once it is copied.
 pub async fn put_or_move(client: Client, mut args: Put, moves: bool) -> Result<()> {
-    let to = Side::Cluster(client.clone(), ClusterPath::named(&args.paths.pop().unwrap_or_default())?);
+    let to = ClusterPath::named(&args.paths.pop().unwrap_or_default())?;
     let sources = args
         .paths
         .iter()
         .map(|path| local::named_source(path).map(Side::Local))
         .collect::<Result<Vec<_>, _>>()?;
+    check_target_on_mount(&client, &sources, &to).await?;
+    let to = Side::Cluster(client.clone(), to);
     let policy = match args.policy {
         Some(policy) if policy == Policy::default() => {
             Some(policy.for_files(client.cluster().fs_stats().await?.default_replication))
@@ -175,6 +178,23 @@ pub async fn put_or_move(client: Client, mut args: Put, moves: bool) -> Result<(
     Ok(())
 }
 
+/// Names the right target if `to` is a path on a mount, and the copy would fail because the cluster lacks its directory.
+/// Only then is the mount accessed, which may hang.
+async fn check_target_on_mount(client: &Client, sources: &[Side], to: &ClusterPath) -> Result<(), PathError> {
+    if mounted::mount_point_of(to.as_os_str().as_ref()).is_none() {
+        return Ok(());
+    }
+    let must_exist = sources.len() > 1 || to.must_be_directory() && !sources[0].path().is_dir();
+    let directory = if must_exist { to.clone() } else { to.parent() };
+    if client.stat_if_exists(&directory, true).await?.is_some() {
+        return Ok(());
+    }
+    let Some(meant) = mounted::in_cluster(client, to.as_os_str()).await else { return Ok(()) };
+    let slash: &[u8] = if to.must_be_directory() && !meant.is_root() { b"/" } else { b"" };
+    let meant = suggested_path(&[meant.as_bytes(), slash].concat());
+    Err(to.fails(ErrorCode::NotFound.because(format!("in the cluster, it is {meant}; give that instead"))))
+}
+
 /// Returns the mode of a file with the content of a pipe or character device; `None`: the path is neither.
 fn mode_for_pipe(path: &Path) -> Option<u32> {
     let found =
@@ -213,7 +233,28 @@ pub async fn cp(client: Client, args: Cp) -> Result<()> {
         verbose: args.verbose,
         ..Options::keeping()
     };
-    copy(&client, "cp", expanded(&client, paths).await, to, options, recursive).await
+    copy(&client, "cp", expanded(&client, paths.clone()).await, to, options, recursive).await?;
+    if client.report.failures() > 0 && !exit::is_like_hadoop() {
+        suggest_put(&client, &args.paths, &paths).await;
+    }
+    Ok(())
+}
+
+/// Suggests `put` for the first of the `sources` of `cp` that is on this machine, and not in the cluster. `typed` are all
+/// arguments.
+async fn suggest_put(client: &Client, typed: &[OsString], sources: &[ClusterPath]) {
+    let Some(to) = typed.last() else { return };
+    for (local, source) in typed.iter().map(Path::new).zip(sources) {
+        let is_local = mounted::mount_point_of(local).is_none() && local.symlink_metadata().is_ok();
+        // `..` makes a path of the cluster invalid.
+        let is_missing = |error: PathError| error.is(ErrorCode::NotFound) || error.is(ErrorCode::Invalid);
+        if is_local && client.stat(source, false).await.is_err_and(is_missing) {
+            let [from, to] = [local.as_os_str(), to.as_os_str()].map(|path| suggested_path(path.as_bytes()));
+            return client.report.note(format_args!(
+                "{from} is on this machine, and cp copies within the cluster; use `cairn put {from} {to}`"
+            ));
+        }
+    }
 }
 
 /// Returns what patterns match, and their number.

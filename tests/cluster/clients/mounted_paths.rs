@@ -51,6 +51,42 @@ fn a_relative_path_inside_a_mount_does_not_hit_its_namesake_in_the_root() {
 }
 
 #[test]
+fn a_copy_with_a_local_path_in_the_wrong_place_names_the_right_line() {
+    let Some((cluster, point)) = mounted() else { return };
+    cluster.ok(&["mkdir", "-p", "/work/my docs"]);
+    let (home, subdir) = (cluster.scratch("home"), cluster.scratch("subdir"));
+    fs::create_dir(&home).unwrap();
+    fs::create_dir(&subdir).unwrap();
+    fs::write(home.join("a $b"), "content").unwrap();
+    cluster.ok(&["mount", "--daemon", "--subdir", "/work", text(&subdir)]);
+    let failure = |args: &[&str]| {
+        let output = cluster.command(args).current_dir(&home).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{args:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+
+    for (typed, meant) in [
+        (format!("{}/", text(&point)), "/"),
+        (format!("{}/work/new", text(&point)), "/work/new"),
+        (format!("{}/my docs/", text(&subdir)), "'/work/my docs/'"),
+    ] {
+        let printed = failure(&["put", "a $b", &typed]);
+        assert!(printed.contains(&format!("in the cluster, it is {meant};")), "{printed}");
+    }
+    unmount(&cluster, &subdir);
+
+    let printed = failure(&["cp", "a $b", "/work/my docs/"]);
+    assert!(printed.contains("use `cairn put 'a $b' '/work/my docs/'`"), "{printed}");
+    assert!(failure(&["cp", "../home", "/work"]).contains("use `cairn put ../home /work`"));
+    assert!(!failure(&["cp", "nowhere", "/work"]).contains("cairn put"));
+
+    // The cluster may have a directory with the name of the mount point.
+    cluster.ok(&["mkdir", "-p", text(&point)]);
+    cluster.ok(&["put", text(&home.join("a $b")), &format!("{}/", text(&point))]);
+    cluster.ok(&["stat", text(&point.join("a $b"))]);
+}
+
+#[test]
 fn the_mistakes_of_a_first_hour_get_hints() {
     let Some((cluster, point)) = mounted() else { return };
     cluster.ok(&["mkdir", "-p", "/data/sub"]);

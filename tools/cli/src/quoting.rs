@@ -43,6 +43,15 @@ pub fn shell_word(text: &str) -> Cow<'_, str> {
     Cow::Owned(format!("'{}'", text.replace('\'', "'\\''")))
 }
 
+/// Quotes a path for a command that a message suggests, so that it is neither expanded nor taken for an option.
+pub fn suggested_path(path: &[u8]) -> String {
+    let path = [if path.starts_with(b"-") { &b"./"[..] } else { b"" }, path].concat();
+    match std::str::from_utf8(&path) {
+        Ok(text) if !text.contains(is_unprintable) => shell_word(text).into_owned(),
+        _ => escaped_in_quotes(&path),
+    }
+}
+
 /// Quotes a name in the form `'a'$'\033''b'`.
 fn escaped_in_quotes(name: &[u8]) -> String {
     let mut quoted = String::from("'");
@@ -183,6 +192,12 @@ mod tests {
             let printed = std::process::Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
             assert_eq!(String::from_utf8_lossy(&printed), format!("{text}|{text}"));
         }
+    }
+
+    #[test]
+    fn a_suggested_path_can_be_pasted() {
+        let paths = [&b"/a/b.txt"[..], b"a{b,c} $d", b"-f", b"a\n\xff"].map(suggested_path);
+        assert_eq!(paths, ["/a/b.txt", "'a{b,c} $d'", "./-f", "'a'$'\\n\\377'"]);
     }
 
     #[test]
