@@ -43,6 +43,27 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ("version", "cairn --version"),
 ];
 
+/// Beginnings of command lines whose last word is no command at that place, and what to use instead.
+const MISPLACED: &[(&str, &str)] = &[
+    ("down", "cairn cluster down"),
+    ("kill", "cairn cluster kill NODE"),
+    ("node kill", "cairn cluster kill NODE"),
+    ("node list", "cairn status"),
+    ("node ls", "cairn status"),
+    ("node status", "cairn status"),
+    ("start", "cairn cluster up, or cairn cluster start NODE"),
+    ("stop", "cairn cluster down, or cairn cluster stop NODE"),
+    ("up", "cairn cluster up"),
+];
+
+/// Commands, and the advice if they lack an operand.
+const INCOMPLETE: &[(&str, &str)] = &[
+    ("cluster start", "`cairn cluster up` starts the whole cluster"),
+    ("cluster stop", "`cairn cluster down` stops the whole cluster"),
+    ("get", "name what to copy out of the cluster: `cairn get /FILE` copies it to the working directory"),
+    ("put", "the last argument is the destination in the cluster: `cairn put FILE /` copies to its root"),
+];
+
 /// Replaces the suggestions of the parser, which knows no other file system, where they mislead.
 pub fn advised(error: Error, program: &Command) -> Error {
     let text = |kind| match error.get(kind) {
@@ -50,8 +71,19 @@ pub fn advised(error: Error, program: &Command) -> Error {
         _ => String::new(),
     };
     match error.kind() {
-        ErrorKind::InvalidSubcommand => match equivalent(&text(ContextKind::InvalidSubcommand)) {
-            Some(own) => with_advice(&error, program, Some(format!("use {own}"))),
+        ErrorKind::InvalidSubcommand => {
+            let typed = text(ContextKind::InvalidSubcommand);
+            let line = format!("{} {typed}", command_of(&error, program));
+            match find(MISPLACED, line.trim_start()).or_else(|| equivalent(&typed)) {
+                Some(own) => with_advice(&error, program, Some(format!("use {own}"))),
+                None => error,
+            }
+        }
+        ErrorKind::TooFewValues if text(ContextKind::InvalidArg).starts_with('<') => {
+            advised(as_missing_operand(&error, program, &text(ContextKind::InvalidArg)), program)
+        }
+        ErrorKind::MissingRequiredArgument => match find(INCOMPLETE, &command_of(&error, program)) {
+            Some(advice) => with_advice(&error, program, Some(advice.into())),
             None => error,
         },
         ErrorKind::UnknownArgument => match advice_on_option(&text(ContextKind::InvalidArg)) {
@@ -61,6 +93,30 @@ pub fn advised(error: Error, program: &Command) -> Error {
         },
         _ => error,
     }
+}
+
+/// Returns the command that an error is about, as `cluster stop`. Only its line of usage tells that.
+fn command_of(error: &Error, program: &Command) -> String {
+    let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
+    let (mut command, mut names) = (program, Vec::new());
+    for word in usage.lines().next().unwrap_or_default().split(' ') {
+        if let Some(below) = command.find_subcommand(word) {
+            command = below;
+            names.push(word);
+        }
+    }
+    names.join(" ")
+}
+
+/// Turns "2 values required by '<FROM> <TO>...'" into the error that the last of these `operands` is missing.
+fn as_missing_operand(error: &Error, program: &Command, operands: &str) -> Error {
+    let last = operands.rsplit(' ').next().unwrap_or(operands).trim_end_matches('.');
+    let mut missing = Error::new(ErrorKind::MissingRequiredArgument).with_cmd(program);
+    missing.insert(ContextKind::InvalidArg, ContextValue::Strings(vec![last.into()]));
+    if let Some(usage) = error.get(ContextKind::Usage) {
+        missing.insert(ContextKind::Usage, usage.clone());
+    }
+    missing
 }
 
 /// Returns the error with this advice only. Without any, a similar option stays suggested, but not the parser's idea to
@@ -81,8 +137,11 @@ fn with_advice(error: &Error, program: &Command, advice: Option<String>) -> Erro
 
 /// Returns the command that does what `typed` does elsewhere.
 fn equivalent(typed: &str) -> Option<&'static str> {
-    let typed = typed.trim_start_matches('-');
-    ELSEWHERE.iter().find(|(name, _)| name.eq_ignore_ascii_case(typed)).map(|(_, own)| *own)
+    find(ELSEWHERE, typed.trim_start_matches('-'))
+}
+
+fn find(table: &[(&str, &'static str)], typed: &str) -> Option<&'static str> {
+    table.iter().find(|(name, _)| name.eq_ignore_ascii_case(typed)).map(|(_, advice)| *advice)
 }
 
 /// Returns advice on an option that commands of other file systems have.
@@ -112,7 +171,9 @@ mod tests {
 
     fn printed(words: &[&str]) -> String {
         let Err(error) = Cli::try_parse_from(words) else { panic!("{words:?} is right") };
-        advised(error, &Cli::command()).to_string()
+        let error = advised(error, &Cli::command());
+        assert_eq!(error.exit_code(), 2, "{words:?}");
+        error.to_string()
     }
 
     #[test]
@@ -132,6 +193,30 @@ mod tests {
         }
         let text = printed(&["cairn", "rm", "--skip-trsh", "/a"]);
         assert!(text.contains("--skip-trash") && !text.contains("as a value"), "{text}");
+    }
+
+    #[test]
+    fn a_command_in_the_wrong_place_is_led_to_the_right_one() {
+        let of = |line: &str| printed(&Vec::from_iter(line.split(' ')));
+        for (line, own) in MISPLACED {
+            assert!(of(&format!("cairn {line}")).contains(&format!("tip: use {own}\n")), "{line}");
+        }
+        assert!(of("cairn --timeout 3 kill dn2").contains("cairn cluster kill NODE"));
+        assert!(of("cairn node ls").contains("cairn status"));
+        assert!(!of("cairn snapshot kill").contains("cluster kill"));
+    }
+
+    #[test]
+    fn a_missing_operand_is_named_with_advice() {
+        let of = |line: &str| printed(&Vec::from_iter(line.split(' ')));
+        for (line, advice) in INCOMPLETE {
+            assert!(of(&format!("cairn {line}")).contains(&format!("tip: {advice}\n")), "{line}");
+        }
+        assert!(of("cairn cluster stop").contains("cairn cluster down"));
+        let text = of("cairn put numbers.txt");
+        assert!(text.contains("not provided:\n  <PATH>\n") && text.contains("`cairn put FILE /`"), "{text}");
+        let text = of("cairn mv /a");
+        assert!(text.contains("not provided:\n  <TO>\n") && text.contains("Usage: cairn mv"), "{text}");
     }
 
     /// The table for people from other systems names commands that exist.
