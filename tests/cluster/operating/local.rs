@@ -22,6 +22,7 @@ fn a_cluster_is_made_with_options_that_work_and_keeps_them() {
     cluster.ok(&[&up[..], &["--datanodes", "1", "--session-lease", "5"]].concat());
     let printed = cluster.fails(&[&up[..], &["--datanodes", "2", "--chunk-size", "1m"]].concat());
     assert!(printed.contains("--datanodes, --chunk-size") && printed.contains("cluster add"), "{printed}");
+    assert!(!printed.contains("starting"), "{printed}");
 }
 
 #[test]
@@ -72,8 +73,8 @@ fn nodes_have_the_numbers_in_their_names_and_the_dashboard_is_one_that_runs() {
     }
 
     cluster.kill("nn1");
-    let expected = format!("dashboard http://{}", nodes[1]["http"].as_str().unwrap());
-    assert!(cluster.cluster_verb(&["status"]).contains(&expected));
+    let expected = format!("://{}\",", nodes[1]["http"].as_str().unwrap());
+    assert!(cluster.cluster_verb(&["status", "--json"]).contains(&expected));
 }
 
 #[test]

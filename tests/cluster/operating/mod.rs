@@ -5,6 +5,8 @@ mod decommission;
 mod install;
 mod local;
 mod local_clusters;
+mod local_dashboard;
+mod local_kill;
 mod membership;
 mod readme;
 mod tutorial;

@@ -5,11 +5,14 @@
 
 mod arguments;
 mod certificates;
+mod console;
 mod control;
 mod current;
+mod dashboard;
 pub mod demo;
 mod files;
 mod gateways;
+mod kill;
 mod list;
 mod local;
 mod mounts;
@@ -18,15 +21,18 @@ mod ports;
 mod process;
 mod ready;
 mod removal;
+mod repair_rate;
 mod show;
 mod spec;
 mod up;
 mod verbs;
+mod watch;
 mod wipe;
 
 pub use control::node_control;
 pub use current::local_config;
 use current::select_instead;
+pub use dashboard::ClusterDashboard;
 pub use list::stopped_nodes;
 use local::LocalCluster;
 use spec::ClusterSize;

@@ -19,15 +19,18 @@ use super::files::{
 use super::mounts::{self, ExistingMount};
 use super::ports::{self, ReservedPorts};
 use super::spec::{CLIENT_CONFIG, ClusterSize, ClusterSpec, Node, Role, mount_node};
-use super::{arguments, certificates, current, note, process};
+use super::{arguments, certificates, current, dashboard, note, process};
 
 /// Time after which a process that does not stop is killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the time that a node has to stop. A mount that is killed loses what it has not committed.
 fn stop_timeout(node: &Node) -> Duration {
     if node.role == Role::Mount { STOP_GRACE + STOP_TIMEOUT } else { STOP_TIMEOUT }
 }
+
+/// Users who may not read a file in the cluster must not read its chunks on the disk.
+const NODE_UMASK: u32 = 0o077;
 
 /// Time after which a mount that does not stop is explained.
 const MOUNT_NOTICE: Duration = Duration::from_secs(3);
@@ -138,8 +141,8 @@ impl LocalCluster {
         if node.role == Role::Mount {
             arguments.extend(["--daemon".into(), "--log-file".into(), self.log(name).into()]);
         }
-        let identity =
-            process::spawn(&arguments, &self.log(name)).with_context(|| format!("cannot start {name}"))?;
+        let identity = process::spawn(&arguments, &self.log(name), NODE_UMASK)
+            .with_context(|| format!("cannot start {name}"))?;
         for node in &mut self.layout.nodes {
             if node.name == name {
                 node.process = Some(identity);
@@ -241,8 +244,9 @@ impl LocalCluster {
         self.save()
     }
 
-    /// Stops the mount, then gateways, datanodes and namenodes. A process that does not stop is killed.
+    /// Stops the dashboard and the mount, then gateways, datanodes and namenodes. A process that does not stop is killed.
     pub fn down(&self) -> Result<()> {
+        dashboard::stop(&self.dir)?;
         for role in [Role::Mount, Role::Hdfs, Role::S3, Role::Datanode, Role::Namenode] {
             self.layout.of_role(role).try_for_each(|node| self.signal(node, Signal::SIGTERM))?;
             for node in self.layout.of_role(role) {
@@ -311,13 +315,14 @@ impl LocalCluster {
             remove_all(&self.data(&node.name))?;
         }
         // The mount may have been removed from the nodes while its log still exists.
-        for name in self.layout.nodes.iter().map(|node| node.name.as_str()).chain(["mount"]) {
+        for name in self.layout.nodes.iter().map(|node| node.name.as_str()).chain(["mount", dashboard::NAME])
+        {
             remove(&self.log(name))?;
         }
         if self.layout.shape.secure {
             remove_all(&certificates::dir(&self.dir))?;
         }
-        for name in [CLIENT_CONFIG, CLUSTER_FILE, LOCK] {
+        for name in [dashboard::NAME, CLIENT_CONFIG, CLUSTER_FILE, LOCK] {
             remove(&self.dir.join(name))?;
         }
         let inner_mount = self.layout.mount_point().filter(|mount| mount.starts_with(&self.dir));

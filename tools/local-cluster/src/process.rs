@@ -1,5 +1,6 @@
 //! Processes that outlive the command that started them, and the check that a pid is still theirs.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -37,9 +38,16 @@ fn is_configured_for_a_cluster() -> bool {
     ConfigDirs::from_environment().files().any(names_namenodes)
 }
 
+/// Returns the path of this program, also if an upgrade has replaced the file since its start.
+pub fn program() -> Result<PathBuf> {
+    let path = std::env::current_exe().context("cannot find this program's own file")?;
+    let replaced = path.as_os_str().as_bytes().strip_suffix(b" (deleted)");
+    Ok(replaced.map_or_else(|| path.clone(), |path| OsStr::from_bytes(path).into()))
+}
+
 /// Starts this program with `args`, in a new session, with its output appended to `log`.
-pub fn spawn(args: &[OsString], log: &Path) -> Result<Identity> {
-    let program = std::env::current_exe().context("cannot find this program's own file")?;
+pub fn spawn(args: &[OsString], log: &Path, umask: u32) -> Result<Identity> {
+    let program = program()?;
     // People clear old logs with their directory, and a backup leaves them out.
     if let Some(parent) = log.parent() {
         fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
@@ -59,9 +67,8 @@ pub fn spawn(args: &[OsString], log: &Path) -> Result<Identity> {
     command.env(cairn_mount::KEEPER_VARIABLE, "1");
     // SAFETY: umask and setsid are async-signal-safe and touch no memory of the parent.
     unsafe {
-        command.pre_exec(|| {
-            // Users who may not read a file in the cluster must not read its chunks on the disk.
-            libc::umask(0o077);
+        command.pre_exec(move || {
+            libc::umask(umask);
             setsid().map(drop).map_err(std::io::Error::from)
         });
     }
@@ -117,6 +124,12 @@ fn parse(stat: &str) -> Option<Stat> {
 }
 
 impl Identity {
+    /// Returns the identity of this process.
+    pub fn own() -> Result<Identity> {
+        let pid = std::process::id();
+        Ok(Identity { pid, started: stat(pid).context("cannot read this process's entry in /proc")?.started })
+    }
+
     /// Whether exactly this process is running: same start time, and `marker` or a path below it as an argument.
     pub fn alive(&self, marker: &OsStr) -> bool {
         // A child of this process stays a zombie until it is reaped.
@@ -167,11 +180,20 @@ impl Identity {
     }
 }
 
-/// Returns the last lines of a log, which show why a process ended.
+/// Returns the last lines of a log, which show why a process ended. Each message is given once: a mount logs its
+/// failure in both of its processes, and prints it.
 pub fn last_lines(log: &Path, count: usize) -> String {
     let text = String::from_utf8_lossy(&end_of(log).unwrap_or_default()).into_owned();
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(count)..].join("\n")
+    let mut seen = BTreeSet::new();
+    let mut lines = Vec::from_iter(text.lines().rev().take(count).filter(|line| seen.insert(message(line))));
+    lines.reverse();
+    lines.join("\n")
+}
+
+/// Returns a line of a log without its time, level and module.
+fn message(line: &str) -> &str {
+    let has_time = line.starts_with(|first: char| first.is_ascii_digit());
+    line.split_once(": ").filter(|_| has_time).map_or(line, |(_, message)| message)
 }
 
 /// Reads only the end of a log, which may be larger than the memory.
@@ -236,6 +258,16 @@ mod tests {
         assert_eq!(last_lines(&log, 2), "");
         fs::write(&log, format!("{}one\ntwo\nthree\n", "x\n".repeat(LAST_BYTES as usize))).unwrap();
         assert_eq!(last_lines(&log, 2), "two\nthree");
+    }
+
+    #[test]
+    fn a_failure_that_is_logged_and_printed_is_shown_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("log");
+        let logged =
+            |second| format!("2027-01-05T15:22:0{second}Z ERROR cairn_mount::daemon: /dev/fuse: denied\n");
+        fs::write(&log, format!("starting\n{}{}/dev/fuse: denied\n", logged(1), logged(2))).unwrap();
+        assert_eq!(last_lines(&log, 5), "starting\n/dev/fuse: denied");
     }
 
     /// Run by the next test in a process of its own.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use cairn_cli::client::machine;
-use cairn_engine::fs::{ClusterStatus, Liveness};
+use cairn_engine::fs::{ClusterStatus, DatanodeInfo, Liveness, SettingInfo};
 use cairn_engine::{Cluster, Config};
 
 use super::local::LocalCluster;
@@ -33,10 +33,37 @@ pub async fn connect(dir: &Path, layout: &ClusterSpec, timeout: Duration) -> Res
     Ok(Cluster::connect(config).await?)
 }
 
-/// Returns the status of a cluster that may not run, if a leader answers in time.
-pub async fn status(dir: &Path, layout: &ClusterSpec, timeout: Duration) -> Option<ClusterStatus> {
-    let status = async { connect(dir, layout, timeout).await.ok()?.status().await.ok() };
-    tokio::time::timeout(timeout, status).await.ok()?
+/// What the leader says about its cluster.
+#[derive(Debug, Default, Clone)]
+pub struct View {
+    /// Its status.
+    pub status: ClusterStatus,
+    /// Its settings; none if the leader's release has none.
+    pub settings: Vec<SettingInfo>,
+}
+
+impl View {
+    /// Asks the leader.
+    pub async fn of(client: &Cluster) -> Result<View> {
+        let (status, settings) = tokio::join!(client.status(), client.settings());
+        Ok(View { status: status?, settings: settings.unwrap_or_default() })
+    }
+
+    /// Returns the value of a setting that is in force.
+    pub fn setting(&self, name: &str) -> Option<u64> {
+        self.settings.iter().find(|setting| setting.name == name).map(|setting| setting.value)
+    }
+
+    /// Returns the datanode at an address. A wiped one has joined again with a higher number.
+    pub fn datanode(&self, address: &str) -> Option<&DatanodeInfo> {
+        self.status.datanodes.iter().filter(|known| known.address == address).max_by_key(|known| known.node)
+    }
+}
+
+/// Returns the view of a cluster that may not run, if a leader answers in time.
+pub async fn view(dir: &Path, layout: &ClusterSpec, timeout: Duration) -> Option<View> {
+    let view = async { View::of(&connect(dir, layout, timeout).await.ok()?).await.ok() };
+    tokio::time::timeout(timeout, view).await.ok()?
 }
 
 /// Returns the names of the datanodes that were never started.

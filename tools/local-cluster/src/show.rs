@@ -33,8 +33,13 @@ fn id(status: &ClusterStatus, node: &Node) -> Option<u64> {
     namenodes.chain(datanodes).filter(|(address, _)| **address == node.address).map(|(_, id)| id).max()
 }
 
-/// Returns the URL of the dashboard at a namenode that runs.
+/// Returns the URL of the cluster's own dashboard, or without one, that of a namenode.
 pub fn dashboard(dir: &Path, layout: &ClusterSpec) -> Option<String> {
+    super::dashboard::url(dir).or_else(|| namenode_dashboard(dir, layout))
+}
+
+/// Returns the URL of the dashboard at a namenode that runs.
+fn namenode_dashboard(dir: &Path, layout: &ClusterSpec) -> Option<String> {
     let mut running = layout.clone();
     running.nodes.retain(|node| alive(dir, node));
     running.dashboard()
@@ -81,7 +86,8 @@ pub fn as_json(dir: &Path, layout: &ClusterSpec, status: &ClusterStatus) -> Valu
             })
         })
         .collect();
-    let dashboard = dashboard(dir, layout).or_else(|| layout.dashboard());
+    // Not the address with the secret: scripts append paths such as `/metrics` to this one.
+    let dashboard = namenode_dashboard(dir, layout).or_else(|| layout.dashboard());
     json!({
         "dir": dir.to_string_lossy(), "config": dir.join(CLIENT_CONFIG).to_string_lossy(), "namenodes": layout.namenodes(),
         "mount": layout.mount_point(), "dashboard": dashboard, "leader": leader, "nodes": nodes,

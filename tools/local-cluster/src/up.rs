@@ -18,6 +18,7 @@ use cairn_proto::protection::Protection;
 use cairn_proto::storage_class::StorageClass;
 use cairn_setup::TimeoutArgs;
 use clap::Args;
+use futures::future::BoxFuture;
 use nix::sys::statvfs::statvfs;
 
 use super::gateways::HDFS_PORTS;
@@ -25,7 +26,7 @@ use super::local::LocalCluster;
 use super::place::InDir;
 use super::spec::{ClusterSize, Role};
 use super::{Build, NO_GATEWAYS};
-use super::{current, note, ready, show};
+use super::{current, dashboard, note, ready, repair_rate, show};
 
 /// A new cluster.
 #[derive(Args)]
@@ -53,7 +54,7 @@ pub struct Up {
     /// Capacity limit of each datanode
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     capacity: Option<u64>,
-    /// Size of a chunk
+    /// Size of a chunk [default: 64M]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     chunk_size: Option<u64>,
     #[command(flatten)]
@@ -101,9 +102,9 @@ pub async fn up(args: Up, build: Build) -> Result<()> {
 
 async fn start(args: &Up, dir: &Path, build: Build) -> Result<()> {
     let mut cluster = if has_cluster(dir) {
-        note(format_args!("existing cluster in {}; starting its stopped nodes", dir.display()));
         let mut cluster = LocalCluster::open(dir)?;
-        same_shape(args, &cluster.layout.shape)?;
+        same_shape(args, &cluster)?;
+        note(format_args!("existing cluster in {}; starting its stopped nodes", dir.display()));
         if args.no_mount {
             cluster.remove_mount()?;
         }
@@ -132,7 +133,7 @@ async fn start(args: &Up, dir: &Path, build: Build) -> Result<()> {
     };
     // Also if the cluster does not come up: the user must be able to find and stop it.
     warn_if_not_stored(super::select_instead(cluster.dir()));
-    let client = start_nodes(&mut cluster).await?;
+    let client = start_nodes(&mut cluster, dashboard::start).await?;
     warn_if_not_stored(cluster.make_current());
     if let Some(keep_ns) = args.trash {
         set_trash(&client, keep_ns).await;
@@ -151,6 +152,7 @@ async fn start(args: &Up, dir: &Path, build: Build) -> Result<()> {
     }
     let status = client.status().await?;
     warn_about_space(&status, cluster.dir());
+    repair_rate::slow_motion(&client.settings().await.unwrap_or_default()).into_iter().for_each(note);
     let cluster_id = status.fs.as_ref().map_or("", |stats| &stats.cluster_id);
     output::print_line(format!("cluster {cluster_id} is up in {}", cluster.dir().display()))?;
     output::print(show::table(cluster.dir(), &cluster.layout, &status) + &hints(&cluster, build))?;
@@ -180,8 +182,12 @@ fn warn_about_space(status: &ClusterStatus, dir: &Path) {
     note(format_args!("{reason}; the disk of {dir} has {disk}"));
 }
 
-/// Starts namenodes and datanodes, and waits until the cluster works.
-pub async fn start_nodes(cluster: &mut LocalCluster) -> Result<cairn_engine::Cluster> {
+/// Starts namenodes and datanodes, and waits until the cluster works. New nodes are then watched for a moment, which
+/// `meanwhile` can use.
+pub async fn start_nodes(
+    cluster: &mut LocalCluster,
+    meanwhile: impl FnOnce(&Path) -> BoxFuture<'static, ()>,
+) -> Result<cairn_engine::Cluster> {
     // New datanodes are started while the cluster comes up, one after the other.
     let new = ready::new_datanodes(cluster);
     let nodes = cluster.layout.nodes.iter().filter(|node| node.role.has_data() && !new.contains(&node.name));
@@ -189,7 +195,8 @@ pub async fn start_nodes(cluster: &mut LocalCluster) -> Result<cairn_engine::Clu
     started.extend(new);
 
     let client = ready::wait_for_nodes(cluster).await.context("the cluster did not come up")?;
-    ready::check_still_running(cluster, &started).await.context("the cluster did not come up")?;
+    let (checked, ()) = tokio::join!(ready::check_still_running(cluster, &started), meanwhile(cluster.dir()));
+    checked.context("the cluster did not come up")?;
     Ok(client)
 }
 
@@ -264,7 +271,8 @@ fn check_settings(shape: &ClusterSize, timing: &TimeoutArgs) -> Result<()> {
 }
 
 /// Checks that the given options, if any, are those with which the cluster was created.
-fn same_shape(args: &Up, shape: &ClusterSize) -> Result<()> {
+fn same_shape(args: &Up, cluster: &LocalCluster) -> Result<()> {
+    let shape = &cluster.layout.shape;
     let another = |given: Option<u64>, actual: Option<u64>| given.is_some() && given != actual;
     let count = |given: Option<u16>, actual: usize| another(given.map(u64::from), Some(actual as u64));
     let time = |given: Option<Duration>, actual| another(given.map(millis), actual);
@@ -290,7 +298,8 @@ fn same_shape(args: &Up, shape: &ClusterSize) -> Result<()> {
         options.iter().filter(|(_, differs)| *differs).map(|(option, _)| *option).collect();
     if !other.is_empty() {
         bail!(Usage(format!(
-            "it was made with another {}; `cairn cluster add` adds nodes, for the rest make a new one (`--dir DIR`, or after `cairn cluster rm`)",
+            "nothing started: the cluster in {} was made with another {}; `cairn cluster add` adds nodes, for the rest make a new one (`--dir DIR`, or after `cairn cluster rm`)",
+            cluster.dir().display(),
             other.join(", ")
         )));
     }
@@ -307,12 +316,14 @@ pub fn hints(cluster: &LocalCluster, build: Build) -> String {
     let mut line = |command: String, what: &str| text.push_str(&format!("  {command:<44} {what}\n"));
     line(format!("{program} put FILE /"), "copy a file in");
     line(format!("{program} ls -l /"), "see it");
-    line(format!("{program} dashboard"), "watch the cluster in a browser, with buttons to kill nodes");
+    if dashboard::url(cluster.dir()).is_none() {
+        line(format!("{program} dashboard"), "watch the cluster in a browser, with buttons to kill nodes");
+    }
     if build == Build::Full {
-        line(format!("{program} top"), "watch it in the terminal");
+        line(format!("{program} top"), "watch the cluster in the terminal");
     }
     if cluster.layout.shape.replication > 1 {
-        line(format!("{program} cluster kill dn1"), "kill a datanode and watch it heal");
+        line(format!("{program} cluster kill dn1 --watch"), "kill a datanode and watch it heal");
     }
     if let Some(mount) = cluster.layout.mount_point() {
         line(format!("ls {}", shell_word(&mount.to_string_lossy())), "the same files, mounted");
@@ -333,7 +344,7 @@ pub fn hints(cluster: &LocalCluster, build: Build) -> String {
             gateway.address
         ));
     }
-    if let Some(dashboard) = cluster.layout.dashboard() {
+    if let Some(dashboard) = show::dashboard(cluster.dir(), &cluster.layout) {
         text.push_str(&format!("dashboard {dashboard}\n"));
     }
     match cluster.client_tls() {

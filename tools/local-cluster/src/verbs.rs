@@ -9,10 +9,11 @@ use nix::sys::signal::Signal;
 use super::list::{self, List, Use};
 use super::local::LocalCluster;
 use super::place::InDir;
+use super::ready::View;
 use super::removal::{self, Remove};
 use super::spec::{ClusterSpec, Role};
 use super::up::{self, Up};
-use super::{Build, NO_GATEWAYS, gateways, ready, show, wipe};
+use super::{Build, NO_GATEWAYS, gateways, kill, ready, repair_rate, show, wipe};
 
 /// `cairn cluster ...`.
 #[derive(Subcommand)]
@@ -26,7 +27,7 @@ pub enum Verb {
     /// Show its processes
     Status(Status),
     /// Kill a node without warning (SIGKILL)
-    Kill(Named),
+    Kill(Kill),
     /// Stop a node gracefully (SIGTERM)
     Stop(Named),
     /// Start a stopped node
@@ -49,6 +50,16 @@ pub struct Named {
     nodes: Vec<String>,
     #[command(flatten)]
     place: InDir,
+}
+
+/// What to kill.
+#[derive(Args)]
+pub struct Kill {
+    #[command(flatten)]
+    named: Named,
+    /// Follow the repair to its end; fail if it cannot finish
+    #[arg(long)]
+    watch: bool,
 }
 
 /// What to wipe.
@@ -112,8 +123,11 @@ pub fn run(verb: Verb, build: Build) -> BoxFuture<'static, Result<u8>> {
             Verb::Ls(args) => list::list(&args)?,
             Verb::Use(args) => list::select(&args)?,
             Verb::Status(args) => status(args).await?,
-            Verb::Kill(args) => end(&args, Signal::SIGKILL)?,
-            Verb::Stop(args) => end(&args, Signal::SIGTERM)?,
+            Verb::Kill(Kill { named, watch: false }) => kill::kill(named.cluster()?, &named.nodes).await?,
+            Verb::Kill(Kill { named, watch: true }) => {
+                kill::kill_and_watch(named.cluster()?, &named.nodes).await?
+            }
+            Verb::Stop(args) => stop(&args)?,
             Verb::Start(args) => {
                 let mut cluster = args.cluster()?;
                 let started = cluster.start_all(&args.nodes)?;
@@ -167,10 +181,10 @@ async fn wait_for_started(cluster: &LocalCluster, names: &[String]) -> Result<()
     ready::check_still_running(cluster, names).await
 }
 
-fn end(args: &Named, signal: Signal) -> Result<()> {
+fn stop(args: &Named) -> Result<()> {
     let cluster = args.cluster()?;
     for name in &args.nodes {
-        cluster.end(name, signal)?;
+        cluster.end(name, Signal::SIGTERM)?;
     }
     Ok(())
 }
@@ -179,10 +193,12 @@ async fn status(args: Status) -> Result<()> {
     // Read without the lock, so that `status` does not wait for a start.
     let dir = args.place.existing()?.canonicalize()?;
     let layout = ClusterSpec::read(&dir)?;
-    let status = ready::status(&dir, &layout, show::STATUS_TIMEOUT).await.unwrap_or_default();
+    let View { status, settings } =
+        ready::view(&dir, &layout, show::STATUS_TIMEOUT).await.unwrap_or_default();
     if args.json {
         return output::print_json(&show::as_json(&dir, &layout, &status));
     }
+    repair_rate::slow_motion(&settings).into_iter().for_each(super::note);
     output::print(show::table(&dir, &layout, &status))?;
     show::dashboard(&dir, &layout).map_or(Ok(()), |url| output::print_line(format!("dashboard {url}")))
 }

@@ -42,7 +42,7 @@ pub async fn check_majority_without(cluster: &LocalCluster, wiped: &[String]) ->
 }
 
 async fn addresses_of_voters(cluster: &LocalCluster) -> Option<Vec<String>> {
-    let namenodes = ready::status(cluster.dir(), &cluster.layout, TIMEOUT).await?.namenodes;
+    let namenodes = ready::view(cluster.dir(), &cluster.layout, TIMEOUT).await?.status.namenodes;
     namenodes.iter().find(|node| node.leader)?;
     Some(namenodes.into_iter().filter(|node| node.voter).map(|node| node.address).collect())
 }

@@ -12,7 +12,8 @@ use nix::sys::signal::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::demo_cluster::{Console, DemoCluster};
+use super::demo_cluster::DemoCluster;
+use crate::console::Console;
 
 const FILE_SIZE: usize = 4096;
 /// Time for which files are written before the kill, and after writes succeed again.

@@ -16,13 +16,15 @@ use clap::Args;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 
-use super::demo_cluster::{Console, DemoCluster, target};
+use super::demo_cluster::{DemoCluster, target};
 use super::failover::{FailedOver, kill_leader};
-use super::repair::{Healed, kill_and_repair, rate, wait_until_replicated};
+use super::repair::{Healed, kill_and_repair, wait_until_replicated};
 use super::source::{self, Bounds, Source};
 use super::verify::{Verified, verify};
 use crate::Build;
-use crate::{ClusterSize, hints, ready};
+use crate::console::Console;
+use crate::watch::rate;
+use crate::{ClusterSize, dashboard, hints, ready};
 
 /// What the demo handles in about 30 s on two slow cores.
 const DEFAULT_BYTES: &str = if cfg!(debug_assertions) { "96M" } else { "256M" };
@@ -142,6 +144,7 @@ async fn run_demo(args: Demo, build: Build) -> Result<u8> {
         }
         crate::select_instead(cluster.dir())?;
         cluster.make_current()?;
+        dashboard::start(cluster.dir()).await;
         console.print(&hints(&cluster, build));
     } else {
         drop(demo);
@@ -260,10 +263,13 @@ fn summary(figures: &Figures, console: &Console) -> bool {
     line("read", per_second(figures.first.bytes, figures.first.took));
     if let Some(healed) = &figures.healed {
         line("datanode killed", format!("{}, {} replicas lost", healed.victim, healed.lost));
-        line("noticed after", output::duration(healed.noticed));
-        let repaired = output::duration(healed.repaired);
+        line("noticed after", output::duration(healed.course.noticed));
+        let repaired = output::duration(healed.course.repaired);
         let note = if healed.is_slowed { " (limited, to be watched)" } else { "" };
-        line("repaired in", format!("{repaired}, {}{note}", per_second(healed.bytes, healed.repaired)));
+        line(
+            "repaired in",
+            format!("{repaired}, {}{note}", per_second(healed.course.bytes, healed.course.repaired)),
+        );
     }
     let failed_over = &figures.failed_over;
     line("leader killed", failed_over.victim.clone());

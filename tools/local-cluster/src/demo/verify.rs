@@ -12,8 +12,9 @@ use cairn_cli::output;
 use cairn_cli::path_error::At;
 use tokio::task::JoinSet;
 
-use super::demo_cluster::{Console, target};
+use super::demo_cluster::target;
 use super::source::{Sample, Source};
+use crate::console::Console;
 
 /// Number of files read concurrently.
 const IN_FLIGHT: usize = 8;

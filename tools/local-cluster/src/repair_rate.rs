@@ -1,0 +1,25 @@
+//! The limit of the repair's rate, which the demo and the dashboard's slow motion set.
+
+use anyhow::Result;
+use cairn_cli::output;
+use cairn_engine::Cluster;
+use cairn_engine::fs::{ChangeSetting, Cred, SettingInfo};
+use cairn_namenode::SLOW_MOTION_RATE;
+
+/// Name of the setting.
+pub const SETTING: &str = "repair_bytes_per_second";
+
+/// Sets the bytes per second for each datanode, or returns to the configured rate. Whoever starts a local cluster may do
+/// that, root or not.
+pub async fn limit(cluster: &Cluster, value: Option<u64>) -> Result<()> {
+    let change = ChangeSetting { name: SETTING.into(), value, uid: None };
+    Ok(cluster.change_setting(&Cred::root(), change).await?)
+}
+
+/// Returns a reminder while slow motion is on, because it outlasts the page that has turned it on.
+pub fn slow_motion(settings: &[SettingInfo]) -> Option<String> {
+    settings.iter().any(|setting| setting.name == SETTING && setting.value == SLOW_MOTION_RATE).then(|| {
+        let rate = output::size(SLOW_MOTION_RATE);
+        format!("slow motion is on: each datanode repairs {rate}/s; `cairn config unset {SETTING}` ends it")
+    })
+}
