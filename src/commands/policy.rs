@@ -53,8 +53,8 @@ pub struct Ls {
 /// Arguments of `cairn policy set`.
 #[derive(Args)]
 pub struct Set {
-    /// 2x or 3x for replicas, ec-4+2, ec-6+3 or ec-8+3 for erasure coding, or `default`. With a storage class: 3x@ssd, or
-    /// 3x@ssd+hdd for one replica on ssd
+    /// 2x or 3x for replicas, ec-2+1, ec-4+2, ec-6+3 or ec-8+3 for erasure coding, or `default`. With a storage class:
+    /// 3x@ssd, or 3x@ssd+hdd for one replica on ssd
     #[arg(value_name = "POLICY")]
     policy: policy::Policy,
     /// Time without modification after which a file gets the policy of --then, such as 12h or 30d
@@ -432,6 +432,16 @@ async fn lacks_class(client: &Client, policy: policy::Policy) -> Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_help_names_each_code_of_the_guide() {
+        let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/erasure-coding.md");
+        let guide = std::fs::read_to_string(guide).unwrap();
+        let rows = guide.lines().filter(|line| line.starts_with("| `ec-"));
+        let codes = Vec::from_iter(rows.filter_map(|row| row.split('`').nth(1)));
+        let help = Set::augment_args(clap::Command::new("set")).render_help().to_string();
+        assert!(!codes.is_empty() && codes.iter().all(|code| help.contains(code)), "{codes:?}: {help}");
+    }
 
     #[test]
     fn after_and_then_add_the_aging() {
