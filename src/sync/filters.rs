@@ -89,6 +89,15 @@ pub fn is_comment(line: &[u8]) -> bool {
     matches!(line, [b'#' | b';', ..])
 }
 
+/// Returns a warning if a line of `--files-from` looks empty. As for rsync it is a name, which an error would not show.
+pub fn warning_of_blank_line(lines: &[Vec<u8>]) -> Option<String> {
+    let blank = lines.iter().find(|line| line.trim_ascii().is_empty())?;
+    Some(format!(
+        "--files-from: the blank line '{}' counts as a name; remove it from the list",
+        blank.escape_ascii()
+    ))
+}
+
 /// Converts UTF-16 to UTF-8. `unit` gives the byte order.
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, &'static str> {
     let units: Option<Vec<u16>> = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
@@ -147,6 +156,13 @@ impl Args for Filters {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_of_blanks_gets_a_warning_and_an_empty_one_does_not() {
+        let warning = |list: &[u8]| warning_of_blank_line(&split_lines(list, false).unwrap());
+        assert!(warning(b"a\n \t\nb\n").unwrap().contains("the blank line ' \\t' counts as a name"));
+        assert_eq!(warning(b"a\n\n b \n"), None);
+    }
 
     #[test]
     fn lists_from_windows_are_read_like_clean_ones() {

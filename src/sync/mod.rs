@@ -18,7 +18,7 @@ use cairn_transfer::pattern::Excluded;
 use cairn_transfer::{Copier, DEFAULT_JOBS, Dialect, FileList, Mode, Options, Side};
 use clap::{ArgAction, ArgGroup, Args};
 
-use self::filters::{Filters, is_comment, lines_of};
+use self::filters::{Filters, is_comment, lines_of, warning_of_blank_line};
 use self::guards::EmptySource;
 use self::operands::{NoDirectory, Operands, device_of};
 use self::rsync_flags::RsyncFlags;
@@ -198,6 +198,9 @@ impl Sync {
             Some(list) => {
                 let mut lines = lines_of(list, self.from0)?;
                 lines.retain(|line| !(dialect.is_rsync() && is_comment(line)));
+                if let Some(warning) = warning_of_blank_line(&lines).filter(|_| !self.from0) {
+                    exit::print_stderr(format_args!("cairn: sync: {warning}"));
+                }
                 Some(FileList::new(&lines, self.rsync.recursive > 0)?)
             }
             None => None,

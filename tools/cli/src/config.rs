@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::config_advice::{advice, similar};
+use crate::config_advice::{advice, invisible_character, similar};
 use crate::connection::Connection;
 use crate::exit::{io_text, print_stderr};
 use crate::machine_file::parse_completed;
@@ -209,9 +209,13 @@ pub fn check_servers_with(check: fn(&str) -> Result<()>) {
 
 /// Parses the sections that `T` has. An error says which form is expected.
 pub fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T> {
-    toml::from_str(text).map_err(|error| match advice(error.message()) {
-        Some(advice) => anyhow!("{}\n{advice}", error.to_string().trim_end()),
-        None => anyhow!("{}", error.to_string().trim_end()),
+    toml::from_str(text).map_err(|error| {
+        // The span of a missing key is a whole section, whose comments may hold anything.
+        let rejected = error.span().and_then(|span| text.get(span)).filter(|part| !part.contains('\n'));
+        match rejected.and_then(invisible_character).or_else(|| advice(error.message())) {
+            Some(advice) => anyhow!("{}\n{advice}", error.to_string().trim_end()),
+            None => anyhow!("{}", error.to_string().trim_end()),
+        }
     })
 }
 
@@ -307,6 +311,16 @@ mod tests {
             assert!(error.contains("unknown field"), "{error}");
             assert!(error.contains("cairn.toml"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_no_break_space_is_named() {
+        let error = |line: &str| format!("{:#}", File::parse(&format!("[client]\n{line}\n")).unwrap_err());
+        for line in ["lanes =\u{a0}3", "lanes\u{a0}= 3", "\u{a0}lanes = 3", "lanes = 3\u{a0}"] {
+            let error = error(line);
+            assert!(error.contains("(U+00A0)") && !error.contains("in quotes"), "{error}");
+        }
+        assert!(error("tls = a/b # c\u{a0}d").contains("in quotes"));
     }
 
     #[test]

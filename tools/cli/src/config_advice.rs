@@ -32,6 +32,17 @@ pub fn advice(message: &str) -> Option<String> {
         .then(|| "text, sizes and times are written in quotes, as \"nn1:7400\" or \"10G\"".into())
 }
 
+/// Names a character that looks like a space or like nothing in the `rejected` text. Copies from web pages have them.
+pub fn invisible_character(rejected: &str) -> Option<String> {
+    let is_invisible = |letter: &char| {
+        !letter.is_ascii() && letter.is_whitespace() || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{feff}')
+    };
+    let code = u32::from(rejected.chars().find(is_invisible)?);
+    Some(format!(
+        "the line has an invisible character (U+{code:04X}), such as a no-break space; type it again"
+    ))
+}
+
 /// Returns the known name that `name` looks like a typo of.
 pub fn similar<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let name = name.to_lowercase();
