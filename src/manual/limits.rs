@@ -1,5 +1,5 @@
-//! The page `docs/limits.md`: the text in `limits.md` beside this file, with the figures of the public constants. The
-//! text itself has the figures of constants that are private to their crates.
+//! The pages `docs/limits.md` and `docs/internals/queues.md`: the texts of these names beside this file, with the figures of
+//! the public constants. The texts themselves have the figures of constants that are private to their crates.
 
 use cairn_fuse::limits::{MAX_PENDING_ATIMES, MAX_TRAIL};
 use cairn_proto::limits;
@@ -19,6 +19,22 @@ fn page() -> String {
         file_locks = count(limits::MAX_FILE_LOCKS as usize),
         session_locks = count(limits::MAX_SESSION_LOCKS as usize),
         replication = limits::MAX_REPLICATION,
+        delegated_tree = count(limits::MAX_DELEGATED_TREE as usize),
+        dirty = bytes(client.dirty_bytes),
+        pending_atimes = count(MAX_PENDING_ATIMES),
+        owners_over_quota = count(limits::MAX_OWNERS_OVER_QUOTA),
+        user_limits = count(limits::MAX_USER_LIMITS),
+        user_bytes = bytes(limits::MIN_USER_BYTES_PER_SECOND as usize),
+        user_wait = limits::MAX_PACE_WAIT_MS / 1000,
+        counted_users = count(limits::MAX_COUNTED_USERS),
+    )
+}
+
+/// Returns the text of `docs/internals/queues.md`.
+fn page_of_queues() -> String {
+    let client = cairn_engine::Config::default();
+    format!(
+        include_str!("queues.md"),
         inline_file = bytes(MAX_INLINE_FILE),
         snapshots = power_of_two(MAX_SNAPSHOTS),
         message = bytes(limits::MAX_MESSAGE),
@@ -27,21 +43,13 @@ fn page() -> String {
         list_page = count(limits::MAX_LIST_PAGE as usize),
         layout_page = count(limits::MAX_LAYOUT_PAGE as usize),
         delegated_ops = count(limits::MAX_DELEGATED_OPS),
-        delegated_tree = count(limits::MAX_DELEGATED_TREE as usize),
         reserved_inodes = count(limits::MAX_RESERVED_INODES as usize),
         open_files = count(limits::MAX_OPEN_FILES),
         frame_header = bytes(limits::MAX_HEADER),
         frame_payload = bytes(limits::MAX_PAYLOAD),
-        dirty = bytes(client.dirty_bytes),
         spans = count(client.uncommitted_pieces),
         spans_at_most = count(2 * client.uncommitted_pieces),
         layouts = bytes(client.layout_bytes),
-        pending_atimes = count(MAX_PENDING_ATIMES),
-        owners_over_quota = count(limits::MAX_OWNERS_OVER_QUOTA),
-        user_limits = count(limits::MAX_USER_LIMITS),
-        user_bytes = bytes(limits::MIN_USER_BYTES_PER_SECOND as usize),
-        user_wait = limits::MAX_PACE_WAIT_MS / 1000,
-        counted_users = count(limits::MAX_COUNTED_USERS),
         directory_trail = count(MAX_TRAIL),
     )
 }
@@ -79,6 +87,7 @@ fn power_of_two(number: u64) -> String {
 #[test]
 fn the_page_is_up_to_date() {
     super::check_page("limits.md", &page());
+    super::check_page("internals/queues.md", &page_of_queues());
 }
 
 #[test]
