@@ -9,7 +9,7 @@ pub const ABOUT: &str = "One file in TOML serves all roles; each reads its own s
                          no flag gives them. A key that is not known is an error. A section that is not known, such as \
                          that of a role of a later version, is ignored with a warning. A key with a unit takes a number \
                          in that unit, or a size or a time in quotes, such as `\"10G\"`, `\"90s\"` or `\"1w\"`. A fraction \
-                         of the unit is an error. Versions up to 0.5.0 accept only numbers.";
+                         of the unit is an error.";
 
 /// A section of the file.
 pub struct Section {
