@@ -1,10 +1,12 @@
 //! A rolling upgrade from a released program, which `CAIRN_RELEASED` names; `tests/scripts/upgrade.sh` runs it for each release.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::owner_quota::FREE_FILE_BYTES;
 use cairn_proto::version::VERSION;
 use serde_json::Value;
 
@@ -111,6 +113,27 @@ impl Mixed {
     }
 }
 
+/// Checks that the files of a mount before 0.6.0 count and keep growing, and that the namenodes refuse its new ones.
+fn check_quota_on_old_mount(cluster: &Cluster, point: &Path) {
+    cluster.ok(&["mkdir", "/team"]);
+    cluster.ok(&["chown", "0:7100", "/team"]);
+    cluster.ok(&["chmod", "2777", "/team"]);
+    let mut file = File::create(point.join("team/log")).unwrap();
+    file.write_all(b"first").and_then(|()| file.sync_all()).unwrap();
+
+    let set = cluster.run(&["quota", "set", "--group", "7100", "--bytes", "1"]);
+    assert!(
+        set.status.success() && String::from_utf8_lossy(&set.stderr).contains("`cairn sessions`"),
+        "{set:?}"
+    );
+    assert_eq!(File::create(point.join("team/new")).unwrap_err().kind(), ErrorKind::QuotaExceeded);
+
+    file.write_all(&vec![1; FREE_FILE_BYTES as usize]).and_then(|()| file.sync_all()).unwrap();
+    let usage: Value =
+        serde_json::from_str(&cluster.ok(&["quota", "get", "--group", "7100", "--json"])).unwrap();
+    assert_eq!([&usage[0]["bytes"], &usage[0]["inodes"]], [FREE_FILE_BYTES + 5, 2]);
+}
+
 #[test]
 fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_finalized() {
     let Some(old) = std::env::var_os("CAIRN_RELEASED").map(PathBuf::from) else {
@@ -140,6 +163,7 @@ fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_final
     });
     let cluster = &mixed.cluster;
     assert_eq!(cluster.status().unwrap()["feature_level"], FEATURE_LEVEL);
+    check_quota_on_old_mount(cluster, &point);
 
     // The released program opens no directory any more, and does not join with an empty one.
     let leader = cluster.leader();
