@@ -1,5 +1,7 @@
 //! A successor stores what a crashed process has acknowledged, and answers the requests that were under way.
 
+use cairn_proto::owner_quota::FREE_FILE_BYTES;
+
 use super::*;
 
 fn append(path: &Path, line: &str) -> io::Result<()> {
@@ -103,6 +105,32 @@ fn another_mount_waits_for_the_replay_and_sees_all_of_it() {
     reader.lock_shared().unwrap();
     let sink = File::create(mounts.cluster.scratch("sink")).unwrap();
     assert_eq!(rustix::fs::sendfile(&sink, &reader, Some(&mut 3), 9), Ok(4));
+
+    check_replay_over_quota(&mounts);
+}
+
+/// Checks that an acknowledged write is stored, although the file's owner has gone over the quota before the replay.
+fn check_replay_over_quota(mounts: &Mounts) {
+    let file = synced(&mounts.point.join("limited"), "old");
+    let probe = synced(&mounts.other.join("probe"), "old");
+    mounts.cluster.ok(&["chown", "7000", "/limited", "/probe"]);
+    mounts.cluster.ok(&["quota", "set", "--user", "7000", "--bytes", "1000"]);
+    let is_refused = |file: &File| {
+        let written = file.write_all_at(b"x", 2 * FREE_FILE_BYTES);
+        written.is_err_and(|error| error.kind() == io::ErrorKind::QuotaExceeded)
+    };
+
+    // No command can start meanwhile: it would close its copy of `file`, and wait for the successor.
+    let pass_limit = |_| {
+        probe.write_all_at(&[1; 1001], 0).and_then(|()| probe.sync_all())?;
+        wait_until("the other mount's refusal", || is_refused(&probe));
+        Ok(())
+    };
+    mounts.crash_after(|| file.write_all_at(b"acknowledged", FREE_FILE_BYTES), pass_limit);
+
+    file.sync_all().unwrap();
+    assert_eq!(&mounts.cluster.ok(&["cat", "/limited"])[FREE_FILE_BYTES as usize..], "acknowledged");
+    wait_until("the successor's refusal", || is_refused(&file));
 }
 
 #[test]
