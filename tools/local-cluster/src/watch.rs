@@ -61,10 +61,8 @@ impl Stage {
         let is_excused =
             |victim: &&Node| known(victim).is_some_and(|it| it.admin() == AdminState::Maintenance);
         if let Some(victim) = victims.iter().find(is_excused) {
-            return Stage::Blocked(format!(
-                "{} is in maintenance (`cairn node recommission` ends it)",
-                victim.name
-            ));
+            let cause = format!("{} is in maintenance (`cairn node recommission` ends it)", victim.name);
+            return Stage::Blocked(missing_first(view, cause));
         }
         if victims.iter().filter_map(known).any(|node| node.liveness() != Liveness::Dead) {
             return Stage::Unnoticed;
@@ -78,12 +76,25 @@ impl Stage {
         }
         match under_replicated(&repair) {
             0 if repair.missing == 0 => Stage::Whole,
-            0 => Stage::Blocked(format!("no replica is left of {}", counted(repair.missing, "chunk"))),
+            0 => Stage::Blocked(missing(repair.missing)),
             left if repair.paused || repair.lack_datanodes + repair.lack_space >= left => {
-                repair_obstacle(&view.status).map_or(Stage::Working, Stage::Blocked)
+                let obstacle = repair_obstacle(&view.status);
+                obstacle.map_or(Stage::Working, |cause| Stage::Blocked(missing_first(view, cause)))
             }
             _ => Stage::Working,
         }
+    }
+}
+
+fn missing(chunks: u64) -> String {
+    format!("no replica is left of {}", counted(chunks, "chunk"))
+}
+
+/// Puts missing chunks before another cause, because they make files unreadable.
+fn missing_first(view: &View, cause: String) -> String {
+    match view.status.repair.unwrap_or_default().missing {
+        0 => cause,
+        chunks => format!("{}; {cause}", missing(chunks)),
     }
 }
 
@@ -98,6 +109,12 @@ struct Progress {
     last_advance: Duration,
     /// The leader's count of copied bytes in the last view.
     counter: Option<u64>,
+    /// The address of the leader in the last view.
+    leader: Option<String>,
+    /// The chunks that lacked a replica or a part in the last view.
+    chunks_left: u64,
+    /// The most that did in any view.
+    most_chunks_left: u64,
 }
 
 impl Progress {
@@ -109,12 +126,16 @@ impl Progress {
             last_unnoticed: Duration::ZERO,
             last_advance: Duration::ZERO,
             counter: before.and_then(|status| status.repair).map(|repair| repair.bytes_copied),
+            leader: before.and_then(leader_address).map(String::from),
+            chunks_left: 0,
+            most_chunks_left: 0,
         }
     }
 
     /// Takes in a view. Returns the course once the repair is over, and fails once it cannot finish.
     fn step(&mut self, view: &View, victims: &[Node], now: Duration) -> Result<Option<Course>> {
         self.count_bytes(view, now);
+        self.count_chunks(view, now);
         self.enter(Stage::of(view, victims), now);
 
         let is_steady = now - self.stage_since >= STEADY_TIME;
@@ -125,10 +146,10 @@ impl Progress {
             Stage::Blocked(cause) if is_steady => {
                 bail!("the repair cannot finish: {cause}; see `cairn status`")
             }
-            _ if now - self.last_advance > patience(view) => bail!(
-                "the repair stands still: nothing was copied for {}; see `cairn status`",
-                output::duration(now - self.last_advance)
-            ),
+            _ if now - self.last_advance > patience(view) => {
+                let cause = format!("nothing was copied for {}", output::duration(now - self.last_advance));
+                bail!("the repair stands still: {}; see `cairn status`", missing_first(view, cause))
+            }
             _ => Ok(None),
         }
     }
@@ -146,6 +167,26 @@ impl Progress {
         }
     }
 
+    /// The leader counts no bytes for the rebuild of a stripe, so only the number of chunks shows its progress.
+    fn count_chunks(&mut self, view: &View, now: Duration) {
+        let Some(repair) = view.status.repair.filter(|repair| !repair.counting) else { return };
+        let left = under_replicated(&repair);
+        if left < self.chunks_left {
+            self.last_advance = now;
+        }
+        self.chunks_left = left;
+        self.most_chunks_left = self.most_chunks_left.max(left);
+    }
+
+    /// Returns the number of full cells of the bar.
+    fn cells(&self, bytes_left: u64) -> u64 {
+        let (done, left) = match bytes_left {
+            0 => (self.most_chunks_left - self.chunks_left, self.chunks_left),
+            _ => (self.course.bytes, bytes_left),
+        };
+        done * BAR_CELLS / (done + left).max(1)
+    }
+
     fn enter(&mut self, stage: Stage, now: Duration) {
         // A new leader judges the victims again, which is not their first death.
         if self.course.noticed.is_zero() {
@@ -158,6 +199,26 @@ impl Progress {
             (self.stage, self.stage_since) = (stage, now);
         }
     }
+
+    /// Notes who leads. Returns its address if another namenode led before.
+    fn note_leader<'a>(&mut self, status: &'a ClusterStatus) -> Option<&'a str> {
+        let address = leader_address(status)?;
+        self.leader.replace(address.into()).is_some_and(|last| last != address).then_some(address)
+    }
+
+    /// Says when the victims died, if a view has shown them alive.
+    fn death(&self) -> String {
+        match self.last_unnoticed {
+            Duration::ZERO => "dead to the cluster already".into(),
+            _ => {
+                format!("dead to the cluster after {}; repair begins", output::duration(self.course.noticed))
+            }
+        }
+    }
+}
+
+fn leader_address(status: &ClusterStatus) -> Option<&str> {
+    status.namenodes.iter().find(|node| node.leader).map(|node| node.address.as_str())
 }
 
 /// Returns the longest time without a finished copy: a death has to be noticed, and a datanode shares its rate between
@@ -173,6 +234,7 @@ fn patience(view: &View) -> Duration {
 pub struct Watch {
     dir: PathBuf,
     victims: Vec<Node>,
+    namenodes: Vec<Node>,
     progress: Progress,
     has_shown_death: bool,
     cells_shown: Option<u64>,
@@ -185,6 +247,7 @@ impl Watch {
         Watch {
             dir: cluster.dir().to_owned(),
             victims: victims.cloned().collect(),
+            namenodes: cluster.layout.of_role(Role::Namenode).cloned().collect(),
             progress: Progress::new(before),
             has_shown_death: false,
             cells_shown: None,
@@ -200,7 +263,12 @@ impl Watch {
     pub async fn follow(mut self, client: &Cluster, console: &mut Console) -> Result<Course> {
         let course = self.poll(client, console).await.inspect_err(|_| console.end_progress())?;
         console.print_line(&match course.bytes {
-            0 => "healed: every chunk has all its replicas, and nothing had to be copied".into(),
+            // A rebuild of stripes can begin and end between two views.
+            0 if self.progress.most_chunks_left == 0 => "healed: every chunk has all its replicas".into(),
+            0 => format!(
+                "healed: every chunk has all its replicas again, after {}",
+                output::duration(course.repaired)
+            ),
             bytes => format!(
                 "healed: every chunk has all its replicas again, {} copied in {} ({}/s)",
                 output::size(bytes),
@@ -216,6 +284,7 @@ impl Watch {
         loop {
             let view = View::of(client).await.context(NO_LEADER)?;
             self.check_victims_stopped()?;
+            self.show_new_leader(&view.status, console);
             if let Some(course) = self.progress.step(&view, &self.victims, killed.elapsed())? {
                 return Ok(course);
             }
@@ -249,17 +318,20 @@ impl Watch {
         }
     }
 
+    fn show_new_leader(&mut self, status: &ClusterStatus, console: &mut Console) {
+        let Some(address) = self.progress.note_leader(status) else { return };
+        let node = self.namenodes.iter().find(|node| node.address == address);
+        let name = node.map_or(address, |node| &node.name);
+        console.print_line(&format!("{name} is the new leader; it counts the chunks again"));
+    }
+
     fn show_death(&mut self, console: &mut Console) {
         if std::mem::replace(&mut self.has_shown_death, true) {
             return;
         }
         let names = Vec::from_iter(self.victims.iter().map(|victim| victim.name.as_str()));
         let verb = if names.len() == 1 { "is" } else { "are" };
-        console.print_line(&format!(
-            "{} {verb} dead to the cluster after {}; repair begins",
-            names.join(", "),
-            output::duration(self.progress.course.noticed)
-        ));
+        console.print_line(&format!("{} {verb} {}", names.join(", "), self.progress.death()));
     }
 
     /// Shows the copies in flight, and a bar whenever it has more cells than before.
@@ -271,8 +343,7 @@ impl Watch {
             return;
         };
 
-        let copied = self.progress.course.bytes;
-        let cells = copied * BAR_CELLS / (copied + repair.bytes_left).max(1);
+        let cells = self.progress.cells(repair.bytes_left);
         if self.cells_shown < Some(cells) {
             self.cells_shown = Some(cells);
             let bar = String::from_iter((0..BAR_CELLS).map(|cell| if cell < cells { '#' } else { '.' }));
@@ -296,7 +367,7 @@ pub fn rate(bytes: u64, span: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use cairn_engine::fs::{FsStats, RepairInfo, SettingInfo};
+    use cairn_engine::fs::{FsStats, NamenodeInfo, RepairInfo, SettingInfo};
 
     use super::*;
 
@@ -369,6 +440,46 @@ mod tests {
     }
 
     #[test]
+    fn missing_chunks_come_before_any_other_cause() {
+        let lost = RepairInfo { under_replicated: 5, missing: 2, ..whole() };
+        let mut excused = view(lost);
+        excused.status.datanodes[0].set_admin(AdminState::Maintenance);
+        for (view, cause) in [
+            (view(RepairInfo { lack_datanodes: 3, ..lost }), "3 chunks want"),
+            (view(lost), "nothing was copied"),
+            (excused, "dn1 is in maintenance"),
+        ] {
+            let printed = failure(&view);
+            assert!(printed.contains(&format!(": no replica is left of 2 chunks; {cause}")), "{printed}");
+        }
+    }
+
+    #[test]
+    fn only_a_death_that_was_watched_has_a_time() {
+        let death = |stages: &[Stage]| {
+            let mut progress = Progress::new(None);
+            for (stage, second) in stages.iter().zip(1..) {
+                progress.enter(stage.clone(), Duration::from_secs(second));
+            }
+            progress.death()
+        };
+        assert_eq!(death(&[Stage::Working]), "dead to the cluster already");
+        assert!(death(&[Stage::Unnoticed, Stage::Working]).starts_with("dead to the cluster after 2"));
+    }
+
+    #[test]
+    fn each_change_of_the_leader_is_news_once() {
+        let statuses = ["nn1", "nn1", "nn2", "nn2"].map(|address| ClusterStatus {
+            namenodes: vec![NamenodeInfo { address: address.into(), leader: true, ..Default::default() }],
+            ..ClusterStatus::default()
+        });
+        let mut progress = Progress::new(None);
+        let news = statuses.each_ref().map(|status| progress.note_leader(status));
+        assert_eq!(news, [None, None, Some("nn2"), None]);
+        assert_eq!(Progress::new(Some(&statuses[0])).note_leader(&statuses[2]), Some("nn2"));
+    }
+
+    #[test]
     fn a_result_of_one_moment_does_not_count_and_bytes_add_up_over_leaders() {
         let alive = with_datanode(0, |victim| victim.set_liveness(Liveness::Suspect));
         let (early, blocked) = (view(whole()), view(RepairInfo { lack_space: 3, ..lacking() }));
@@ -378,6 +489,18 @@ mod tests {
         let course = result([&alive, &early, &blocked, &copying, &new_leader, &new_leader, &new_leader]);
         let [noticed, repaired] = [2, 4].map(Duration::from_secs);
         assert_eq!(course, Some(Ok(Course { noticed, repaired, bytes: 70 })));
+    }
+
+    #[test]
+    fn a_rebuild_that_counts_no_bytes_is_progress() {
+        let views = Vec::from_iter(
+            (1..=400).rev().map(|left| view(RepairInfo { under_replicated: left, ..whole() })),
+        );
+        assert_eq!(result(&views), None);
+
+        let mut progress = Progress::new(None);
+        views[..=200].iter().for_each(|view| progress.count_chunks(view, Duration::ZERO));
+        assert_eq!(progress.cells(0), BAR_CELLS / 2);
     }
 
     #[test]
