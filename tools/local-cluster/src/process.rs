@@ -108,6 +108,15 @@ impl Stat {
     }
 }
 
+/// Returns the arguments of a process. They take one read, because a process that dies between two leaves a part.
+fn command_line(pid: u32) -> Option<Vec<u8>> {
+    let file = fs::File::open(format!("/proc/{pid}/cmdline")).ok()?;
+    let mut arguments = vec![0; 128 << 10];
+    let length = rustix::io::read(file, &mut arguments[..]).ok()?;
+    arguments.truncate(length);
+    Some(arguments)
+}
+
 fn stat(pid: u32) -> Option<Stat> {
     parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
@@ -134,7 +143,7 @@ impl Identity {
     pub fn alive(&self, marker: &OsStr) -> bool {
         // A child of this process stays a zombie until it is reaped.
         let _ = waitpid(Pid::from_raw(self.pid as i32), Some(WaitPidFlag::WNOHANG));
-        let arguments = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
+        let arguments = command_line(self.pid).unwrap_or_default();
         stat(self.pid).is_some_and(|stat| stat.started == self.started && stat.runs(&arguments, marker))
     }
 
@@ -148,7 +157,7 @@ impl Identity {
             getsid(Some(Pid::from_raw(pid as i32)))
                 .ok()
                 .filter(|session| session.as_raw() as u32 == self.pid)?;
-            let arguments = fs::read(entry.path().join("cmdline")).ok()?;
+            let arguments = command_line(pid)?;
             let has = |wanted: &[u8]| arguments.split(|&byte| byte == 0).any(|argument| argument == wanted);
             (has(b"--daemon") && has(marker.as_bytes()))
                 .then_some(Identity { pid, started: stat(pid)?.started })
