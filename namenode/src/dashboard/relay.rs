@@ -91,6 +91,14 @@ impl DashboardRelay {
     pub fn path(&self) -> String {
         format!("/{:032x}/", self.secret)
     }
+
+    fn lacks_secret(&self) -> HttpResponse {
+        let advice = match self.control {
+            Some(_) => "open the whole address that `cairn cluster up` or `cairn cluster status` prints\n",
+            None => "open the whole address that `cairn dashboard` has printed\n",
+        };
+        HttpResponse::text(StatusCode::FORBIDDEN, advice)
+    }
 }
 
 /// Returns the rest of a path that begins with the secret. Numbers are compared, so the time does not reveal a prefix.
@@ -98,10 +106,6 @@ fn below(secret: u128, path: &str) -> Option<&str> {
     let path = path.strip_prefix('/')?;
     let (first, rest) = path.split_at(path.find('/')?);
     (u128::from_str_radix(first, 16) == Ok(secret)).then_some(rest)
-}
-
-fn lacks_secret() -> HttpResponse {
-    HttpResponse::text(StatusCode::FORBIDDEN, "open the whole address that `cairn dashboard` has printed\n")
 }
 
 impl Namenodes {
@@ -187,7 +191,7 @@ impl StatusSource for DashboardRelay {
         _: &PeerIdentity,
     ) -> BoxFuture<'static, Option<HttpResponse>> {
         let fixed = match below(self.secret, &path).map(|path| HttpRequest { path: path.into(), query }) {
-            None => Some(lacks_secret()),
+            None => Some(self.lacks_secret()),
             Some(request) if request.path == "/events" => Some(self.publisher.subscribe()),
             Some(request) if request.path == HISTORY || parse_request(&request).is_some() => {
                 let namenodes = Arc::clone(&self.namenodes);
@@ -200,7 +204,7 @@ impl StatusSource for DashboardRelay {
 
     fn action(&self, request: HttpRequest) -> Option<BoxFuture<'static, HttpResponse>> {
         let Some(path) = below(self.secret, &request.path) else {
-            return Some(Box::pin(std::future::ready(lacks_secret())));
+            return Some(Box::pin(std::future::ready(self.lacks_secret())));
         };
         let control = self.control.clone()?;
         let value = |name| request.value(name).unwrap_or_default();

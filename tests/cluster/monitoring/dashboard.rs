@@ -261,7 +261,7 @@ fn a_user_kills_a_datanode_and_watches_the_repair_in_slow_motion() {
     assert_eq!(post(&mut page, "api/slow-motion?state=1", true), 400);
     page.click("#slow-motion[aria-checked=false]:not([hidden])", "");
     page.wait_for("#slow-motion[aria-checked=true]", |switches| switches.len() == 1);
-    let _second = open_relay(&mut page, &cluster, &[]);
+    let second = open_relay(&mut page, &cluster, &[]);
     page.emulate(DESKTOP, "light");
     page.wait_for("#slow-motion[aria-checked=true]", |switches| switches.len() == 1);
 
@@ -273,10 +273,17 @@ fn a_user_kills_a_datanode_and_watches_the_repair_in_slow_motion() {
     page.wait_for("#slow-motion[aria-checked=false]:not([hidden])", |switches| switches.len() == 1);
     assert_eq!(repair_limit(&mut page), Value::Null);
     cluster.wait_healed();
+    page.wait_for("#repair.complete", |texts| texts.concat().starts_with("complete: "));
+    page.screenshot("complete");
 
     an_election_is_no_alarm_unless_it_lasts(&mut page, &cluster);
     the_countdown_follows_the_settings(&mut page, &cluster);
     assert_eq!(page.errors, [""; 0]);
+
+    let refusal = page.evaluate("fetch('/').then((response) => response.text())");
+    assert!(refusal.as_str().unwrap().contains("`cairn cluster status`"), "{refusal}");
+    drop(second);
+    page.wait_for(".remedy code", |commands| commands == ["cairn cluster up", "cairn cluster status"]);
 }
 
 /// A frozen follower holds up the election, and the test moves the page's clock.

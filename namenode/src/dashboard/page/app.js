@@ -45,7 +45,7 @@ function draw({ here, sample }) {
   control.update(here);
   activity.update(sample);
   if (sample.error) {
-    summary.update(sample.summary === summary.DISCONNECTED ? sample.summary : failover.summaryOf(sample.summary), []);
+    summary.update(sample.isDisconnected ? summary.disconnected() : failover.summaryOf(sample.summary), []);
     picture.pause();
     return;
   }
@@ -82,7 +82,7 @@ function listen() {
     clearTimeout(silence);
     events.close();
     say("lost", "reconnecting");
-    draw({ here: {}, sample: { error: true, summary: summary.DISCONNECTED } });
+    draw({ here: {}, sample: { error: true, isDisconnected: true } });
     setTimeout(listen, 3000);
   };
   let silence = setTimeout(lose, SILENCE_MS);

@@ -3,6 +3,8 @@
 import { at, button, fill, make, query, set, withCode } from "./format.js";
 
 let processes = [];
+// Unlike the processes, this outlasts the server.
+let hasSeenProcesses = false;
 // The names of the nodes whose command has not ended.
 const pending = new Set();
 
@@ -33,6 +35,8 @@ export function buttonOf({ name, running }, withName = false) {
   return Object.assign(element, { title: `cairn cluster ${verb} ${name}`, disabled: pending.has(name) });
 }
 
+export const isLocalCluster = () => hasSeenProcesses;
+
 export const processAt = (address) => processes.find((process) => process.address === address);
 
 export const namenodes = () => processes.filter((process) => process.role === "namenode");
@@ -51,6 +55,7 @@ export function update(here) {
   slowMotion.setAttribute("aria-checked", here.slow_motion === "on");
 
   processes = here.processes ?? [];
+  hasSeenProcesses ||= processes.length > 0;
   const others = processes.filter((process) => !["namenode", "datanode"].includes(process.role));
   at("processes").hidden = others.length === 0;
   fill(at("processes-list"), ...others.map((process) => make("li", "", make("span", "name", process.name), buttonOf(process), make("span", "sub", process.address))));

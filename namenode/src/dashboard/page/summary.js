@@ -8,17 +8,19 @@ const WITH_FILES = ["CHUNKS_MISSING", "CHUNKS_UNDER_REPLICATED", "CHUNKS_MISPLAC
 /** The codes for which it helps to start namenodes. */
 const OF_NAMENODES = ["CLUSTER_UNREACHABLE", "NAMENODES_UNREACHABLE"];
 
-/** The one state that no server can report. */
-export const DISCONNECTED = {
-  health: "unreachable",
-  reasons: [{ text: "the server of this page does not answer", remedy: "Open the dashboard of another namenode, or run `cairn dashboard` again.", command: "cairn status" }],
-};
-
 // The warnings on the page. Their elements last, so that an open list of files stays open.
 let warnings = new Map();
 let datanodes = [];
 // The most bytes that were left since the repair began.
 let mostBytesLeft = 0;
+
+/** The one state that no server can report. */
+export function disconnected() {
+  const advice = control.isLocalCluster()
+    ? { remedy: "Run `cairn cluster up`, and open the new address that it prints. If the cluster runs, this command prints its address:", command: "cairn cluster status" }
+    : { remedy: "Open the dashboard of another namenode, or run `cairn dashboard` again.", command: "cairn status" };
+  return { health: "unreachable", reasons: [{ text: "the server of this page does not answer", ...advice }] };
+}
 
 /** The summary of a status. A leader of 0.3.0 or earlier sends only its parts. */
 export function of(status) {
@@ -115,7 +117,11 @@ function drawWarnings(all) {
 
 /** A countdown takes the place of "idle", and follows any other text. */
 function drawRepair(repair, countdown) {
-  fill(at("repair"), ...withCode(countdown && repair.state === "idle" ? "" : repair?.text ?? "–"));
+  const text = countdown && repair.state === "idle" ? "" : repair?.text ?? "–";
+  // The headline stays "degraded" while a datanode is dead, so this line has to show the success.
+  const repaired = text.match(/^idle; (.+)/)?.[1];
+  fill(at("repair"), ...withCode(repaired ? `complete: ${repaired}` : text));
+  at("repair").classList.toggle("complete", Boolean(repaired));
   fill(at("countdown"), ...withCode(countdown?.text ?? ""));
 
   mostBytesLeft = repair?.state === "idle" ? 0 : Math.max(mostBytesLeft, repair?.bytes_left ?? 0);
