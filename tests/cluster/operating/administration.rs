@@ -9,6 +9,8 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
+use super::local_dashboard::recorded_url;
+use super::readme::Dashboard;
 use crate::support::{Cluster, Killed, copy_program, make_file, text};
 
 fn json(text: &str) -> Value {
@@ -179,7 +181,8 @@ fn an_ordinary_user_administers_a_cluster_of_their_own() {
     let Some(alice) = Alice::new() else { return };
     let dir: PathBuf = alice.home.path().join("cluster");
     let shape = ["--namenodes", "1", "--datanodes", "2", "--no-hdfs", "--no-s3"];
-    alice.ok(&[&["cluster", "up", "--dir", text(&dir)], &shape[..]].concat());
+    let printed = alice.ok(&[&["cluster", "up", "--dir", text(&dir)], &shape[..]].concat());
+    Dashboard::printed_in(&printed).turn_on_slow_motion();
     let config = text(&dir.join("cairn.toml")).to_owned();
     let on_hers = |args: &[&str]| alice.ok(&[&["--config", config.as_str()], args].concat());
     on_hers(&["trash", "keep", "1d"]);
@@ -192,7 +195,25 @@ fn an_ordinary_user_administers_a_cluster_of_their_own() {
     for act in ["decommissioning, by 61001", "100 inodes set on /, by 61001"] {
         assert!(events.contains(act), "{events}");
     }
+    let slow_motion = events.lines().find(|line| line.contains("repair_bytes_per_second"));
+    assert!(slow_motion.is_some_and(|line| line.ends_with("by 61001")), "{events}");
     alice.ok(&["cluster", "down", "--dir", text(&dir)]);
+}
+
+#[test]
+fn an_ordinary_user_turns_on_slow_motion_with_tls_after_root_has_run_the_dashboard() {
+    let Some(alice) = Alice::new() else { return };
+    // Root's dashboard has left its log.
+    let dir = alice.home.path().join(".local/share/cairn/cluster");
+    alice.ok(&["cluster", "up", "--secure", "--namenodes", "1", "--datanodes", "1"]);
+    alice.ok(&["cluster", "down"]);
+    chown(dir.join("logs/cluster.dashboard.log"), Some(0), Some(0)).expect("a log");
+
+    alice.ok(&["cluster", "up"]);
+    Dashboard::printed_in(&format!("dashboard {}", recorded_url(&dir))).turn_on_slow_motion();
+    let settings = alice.ok(&["config", "ls"]);
+    alice.ok(&["cluster", "down"]);
+    assert!(settings.contains("768"), "{settings}");
 }
 
 #[test]

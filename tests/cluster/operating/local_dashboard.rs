@@ -23,12 +23,12 @@ struct Page {
 }
 
 impl Page {
-    /// Returns the address that a verb of `cairn cluster` prints.
+    /// Returns the address that is recorded after a verb of `cairn cluster`.
     #[track_caller]
-    fn printed_by(cluster: &Cluster, verb: &str) -> Page {
-        let printed = cluster.cluster_verb(&[verb]);
-        let url = printed.lines().find_map(|line| line.strip_prefix("dashboard http://")?.split_once('/'));
-        let (server, secret) = url.unwrap_or_else(|| panic!("no address with a secret: {printed}"));
+    fn after(cluster: &Cluster, verb: &str) -> Page {
+        cluster.cluster_verb(&[verb]);
+        let url = recorded_url(&cluster.dir());
+        let (server, secret) = url.trim_start_matches("http://").split_once('/').expect("a secret");
         Page { server: server.into(), secret: secret.trim_end_matches('/').into() }
     }
 
@@ -40,6 +40,12 @@ impl Page {
         stream.read_to_string(&mut answer).unwrap();
         answer.starts_with("HTTP/1.1 200")
     }
+}
+
+/// Returns the address of the dashboard of the cluster in `dir`.
+pub fn recorded_url(dir: &Path) -> String {
+    let record: Value = serde_json::from_slice(&fs::read(dir.join("cluster.dashboard")).unwrap()).unwrap();
+    record["url"].as_str().expect("an address").into()
 }
 
 fn eventually(cluster: &Cluster, what: &str, holds: impl Fn() -> bool) {
@@ -67,11 +73,17 @@ fn mode(path: &Path) -> u32 {
 #[test]
 fn the_printed_address_is_private_survives_the_leader_and_ends_with_the_cluster() {
     let cluster = Cluster::up(&["--namenodes", "3", "--datanodes", "1", "--secure"]);
-    let (page, dir) = (Page::printed_by(&cluster, "status"), cluster.dir());
+    let (page, dir) = (Page::after(&cluster, "status"), cluster.dir());
     let record = dir.join("cluster.dashboard");
     assert_eq!((files_with(&page.secret, &dir), mode(&record)), (vec![record.clone()], 0o600));
     assert!(!dashboards(&cluster)[0].contains(&page.secret));
     assert!(!cluster.cluster_verb(&["status", "--json"]).contains(&page.secret));
+    for verb in ["up", "status"] {
+        let output = cluster.run(&["cluster", verb, "--dir", text(&dir)]);
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        assert!(stdout.contains("\ndashboard http") && stderr.contains("no terminal"), "{output:?}");
+        assert!(!stdout.contains(&page.secret) && !stderr.contains(&page.secret), "{output:?}");
+    }
 
     // Earlier releases reject other keys and roles.
     let stored: Value = serde_json::from_slice(&fs::read(dir.join("cluster.json")).unwrap()).unwrap();
@@ -83,11 +95,11 @@ fn the_printed_address_is_private_survives_the_leader_and_ends_with_the_cluster(
     assert!(page.succeeds("POST", &format!("api/start?node={leader}")));
     assert_eq!(mode(&dir.join("cairn.toml")), usual_mode);
 
-    assert_eq!(Page::printed_by(&cluster, "up"), page);
+    assert_eq!(Page::after(&cluster, "up"), page);
     assert_eq!(dashboards(&cluster).len(), 1);
     cluster.cluster_verb(&["down"]);
     assert!(dashboards(&cluster).is_empty() && !record.exists());
-    assert_ne!(Page::printed_by(&cluster, "up").secret, page.secret);
+    assert_ne!(Page::after(&cluster, "up").secret, page.secret);
     cluster.cluster_verb(&["rm", "-y"]);
     assert!(!dir.exists());
     assert!(dashboards(&cluster).is_empty());
@@ -112,7 +124,7 @@ fn the_dashboard_ends_with_the_last_node_and_a_cluster_starts_without_it() {
 #[test]
 fn commands_mention_slow_motion_while_it_is_on_and_it_replaces_no_other_rate() {
     let cluster = Cluster::up(&["--datanodes", "1", "--secure"]);
-    let (page, dir) = (Page::printed_by(&cluster, "status"), cluster.dir());
+    let (page, dir) = (Page::after(&cluster, "status"), cluster.dir());
     let mentions = |verb: &str| {
         let output = cluster.run(&["cluster", verb, "--dir", text(&dir)]);
         String::from_utf8_lossy(&output.stderr).contains("slow motion is on")

@@ -106,7 +106,7 @@ impl Dashboard {
     }
 
     /// Sends the request of the page's switch.
-    fn turn_on_slow_motion(&self) {
+    pub fn turn_on_slow_motion(&self) {
         let mut stream = connect(&self.server);
         let headers = "Host: localhost\r\nX-Cairn-Action: 1\r\nContent-Length: 0";
         write!(stream, "POST {}api/slow-motion?state=on HTTP/1.1\r\n{headers}\r\n\r\n", self.root).unwrap();

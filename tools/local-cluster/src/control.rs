@@ -58,8 +58,9 @@ impl NodeControl for Control {
 }
 
 async fn limit_repair(dir: &Path, bytes_per_second: Option<u64>) -> Result<()> {
-    let client = ready::connect(dir, &ClusterSpec::read(dir)?, CHANGE_TIMEOUT).await?;
-    let changed = repair_rate::limit(&client, bytes_per_second).await;
+    let layout = ClusterSpec::read(dir)?;
+    let client = ready::connect(dir, &layout, CHANGE_TIMEOUT).await?;
+    let changed = repair_rate::limit(&client, &layout, bytes_per_second).await;
     let _ = client.close().await;
     changed
 }

@@ -79,6 +79,10 @@ pub fn start(dir: &Path) -> BoxFuture<'static, ()> {
 
 async fn spawn_and_wait(dir: &Path) -> Result<()> {
     let log = log_path(dir, NAME);
+    // Root may have started an earlier dashboard of this user's cluster.
+    if OpenOptions::new().append(true).open(&log).is_err() {
+        remove(&log)?;
+    }
     // With this user's umask, because its buttons run commands that write the cluster's files again.
     let process = process::spawn(&arguments(dir)?, &log, process_umask())?;
 

@@ -1,5 +1,6 @@
 //! The processes of a local cluster as a table and as JSON.
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
@@ -34,8 +35,17 @@ fn id(status: &ClusterStatus, node: &Node) -> Option<u64> {
 }
 
 /// Returns the URL of the cluster's own dashboard, or without one, that of a namenode.
+///
+/// With TLS, the secret goes only to a terminal, because other users may read a log. Without, they can act as root anyway.
 pub fn dashboard(dir: &Path, layout: &ClusterSpec) -> Option<String> {
-    super::dashboard::url(dir).or_else(|| namenode_dashboard(dir, layout))
+    let own = super::dashboard::url(dir);
+    if own.is_some() && layout.shape.secure && !std::io::stdout().is_terminal() {
+        super::note(
+            "the dashboard's secret address is not printed: stdout is no terminal; run `cairn cluster status` on one",
+        );
+        return namenode_dashboard(dir, layout);
+    }
+    own.or_else(|| namenode_dashboard(dir, layout))
 }
 
 /// Returns the URL of the dashboard at a namenode that runs.

@@ -68,7 +68,7 @@ pub async fn kill_and_repair(
     // The repair works without the limit, too.
     let survivors = present(&before).count().saturating_sub(1).max(1) as u64;
     let limit = (victim.used / survivors / SHOWN_SECONDS).max(LOWEST_LIMIT);
-    let is_slowed = repair_rate::limit(cluster, Some(limit)).await.is_ok();
+    let is_slowed = repair_rate::limit(cluster, &demo.local()?.layout, Some(limit)).await.is_ok();
     if is_slowed {
         let limit = output::size(limit);
         console.print_line(&format!(
@@ -85,7 +85,9 @@ pub async fn kill_and_repair(
     let watch = Watch::new(demo.local()?, std::slice::from_ref(&name), Some(&before));
     let course = watch.follow(cluster, console).await?;
     if is_slowed {
-        repair_rate::limit(cluster, None).await.context("cannot end the limit of the repair")?;
+        repair_rate::limit(cluster, &demo.local()?.layout, None)
+            .await
+            .context("cannot end the limit of the repair")?;
     }
     Ok(Healed { victim: name, lost: victim.replicas, course, is_slowed })
 }
