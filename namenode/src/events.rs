@@ -70,10 +70,17 @@ enum Subject {
     Directories(u32),
 }
 
+/// A state that is not recorded yet.
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    kind: EventKind,
+    since_ms: u64,
+}
+
 #[derive(Debug, Default)]
 struct Change {
-    /// Since when the state differs from the recorded one.
-    since_ms: Option<u64>,
+    /// The present state, if it differs from the recorded one.
+    pending: Option<Pending>,
     /// When a change was last recorded, and how long the next one has to wait from then on.
     recorded: Option<(u64, u64)>,
 }
@@ -85,20 +92,25 @@ struct Damper(BTreeMap<Subject, Change>);
 impl Damper {
     /// Forgets since when states differ, because this namenode has stopped comparing them.
     fn interrupt(&mut self) {
-        self.0.values_mut().for_each(|change| change.since_ms = None);
+        self.0.values_mut().for_each(|change| change.pending = None);
     }
 
-    /// Takes whether the state of `subject` differs from the recorded one. Returns for how many milliseconds it has done
-    /// so, if that is to be recorded now.
-    fn due(&mut self, subject: Subject, differs: bool, now_ms: u64) -> Option<u64> {
-        if !differs {
+    /// Takes the state of `subject`, if it differs from the recorded one. Returns for how many milliseconds that state has
+    /// lasted, if it is to be recorded now.
+    fn due(&mut self, subject: Subject, state: Option<EventKind>, now_ms: u64) -> Option<u64> {
+        let Some(kind) = state else {
             if let Some(change) = self.0.get_mut(&subject) {
-                change.since_ms = None;
+                change.pending = None;
             }
             return None;
-        }
+        };
+
+        // Chunks can pass from one unrecorded state to another, which must not get the time of the first.
         let change = self.0.entry(subject).or_default();
-        let lasted_ms = now_ms.saturating_sub(*change.since_ms.get_or_insert(now_ms));
+        let since_ms = change.pending.filter(|it| it.kind == kind).map_or(now_ms, |it| it.since_ms);
+        change.pending = Some(Pending { kind, since_ms });
+
+        let lasted_ms = now_ms.saturating_sub(since_ms);
         if matches!(subject, Subject::Namenode(_)) && lasted_ms < NAMENODE_SETTLING_MS {
             return None;
         }
@@ -108,7 +120,7 @@ impl Damper {
             _ => 0,
         };
         change.recorded = Some((now_ms, (gap_ms * 2).clamp(GAP_MS.0, GAP_MS.1)));
-        change.since_ms = None;
+        change.pending = None;
         Some(lasted_ms)
     }
 }
@@ -122,9 +134,11 @@ fn due_events(
     (now_ms, now_ns): (u64, i64),
 ) -> Vec<Event> {
     let mut events = Vec::new();
-    let mut add = |subject, differs, event: Event| {
-        if let Some(lasted_ms) = damper.due(subject, differs, now_ms) {
-            events.push(Event { time_ns: now_ns.saturating_sub(nanoseconds(lasted_ms)), ..event });
+    let mut add = |subject, differs: bool, event: Event| {
+        if let Some(delay_ns) = damper.due(subject, differs.then(|| event.kind()), now_ms).map(nanoseconds) {
+            // A delayed event describes the moment of the change.
+            let lasted_ns = event.lasted_ns.saturating_sub(delay_ns).max(0);
+            events.push(Event { time_ns: now_ns.saturating_sub(delay_ns), lasted_ns, ..event });
         }
     };
     if let Some(leader) = status.namenodes.iter().find(|node| node.leader) {
@@ -187,7 +201,8 @@ fn due_events(
         for node in &status.datanodes {
             let changes = changed_directories(log, node);
             // A disk that hangs now and then fails and returns by itself.
-            if damper.due(Subject::Directories(node.node), !changes.is_empty(), now_ms).is_some() {
+            if damper.due(Subject::Directories(node.node), changes.first().map(Event::kind), now_ms).is_some()
+            {
                 events.extend(changes);
             }
             if node.admin() == AdminState::Decommissioning && is_drained(node, &repair) {
@@ -319,26 +334,55 @@ mod tests {
     }
 
     #[test]
+    fn a_delayed_event_has_the_time_of_its_own_state_and_the_silence_of_that_time() {
+        let (mut log, mut damper) = (EventLog::default(), Damper::default());
+        let mut due = |log: &EventLog, status: &ClusterStatus, second: u64| {
+            let events =
+                due_events(log, (status, 0), &mut damper, (second * 1000, nanoseconds(second * 1000)));
+            let seconds = |ns| ns / nanoseconds(1000);
+            Vec::from_iter(events.iter().map(|it| (it.kind(), seconds(it.time_ns), seconds(it.lasted_ns))))
+        };
+        let dead = |silent_s: u64, missing| {
+            let mut status = status(Liveness::Dead, 7);
+            status.datanodes[0].last_heard_ms = silent_s * 1000;
+            status.repair.as_mut().unwrap().missing = missing;
+            status
+        };
+        // This begins an interval for the datanode, and one for the chunks.
+        assert_eq!(due(&log, &dead(10, 0), 100).len(), 2);
+        log.chunks = EventKind::ChunksLacking.into();
+
+        assert_eq!(due(&log, &dead(10, 2), 101), []);
+        let whole = |silent_s| ClusterStatus { repair: None, ..dead(silent_s, 0) };
+        assert_eq!(due(&log, &whole(12), 103), []);
+        assert_eq!(
+            due(&log, &whole(14), 105),
+            [(EventKind::DatanodeDead, 101, 10), (EventKind::ChunksWhole, 103, 0)]
+        );
+    }
+
+    #[test]
     fn a_flapping_datanode_does_not_fill_the_log() {
         let (mut damper, mut recorded, mut events) = (Damper::default(), false, 0);
         let day_ms = 24 * 3_600_000;
         for now_ms in (QUIET_MS..QUIET_MS + day_ms).step_by(1000) {
             // Dead for a minute, then live for a minute.
             let is_dead = now_ms / 60_000 % 2 == 0;
-            if damper.due(Subject::Datanode(1), is_dead != recorded, now_ms).is_some() {
+            let kind = if is_dead { EventKind::DatanodeDead } else { EventKind::DatanodeLive };
+            if damper.due(Subject::Datanode(1), (is_dead != recorded).then_some(kind), now_ms).is_some() {
                 (recorded, events) = (is_dead, events + 1);
             }
         }
         assert!((2..50).contains(&events), "{events} events");
-        let later = QUIET_MS * 2 + day_ms;
-        assert_eq!(damper.due(Subject::Datanode(1), false, later - 1), None);
+        let (later, dead) = (QUIET_MS * 2 + day_ms, Some(EventKind::DatanodeDead));
+        assert_eq!(damper.due(Subject::Datanode(1), None, later - 1), None);
         assert_eq!(
-            damper.due(Subject::Datanode(1), true, later),
+            damper.due(Subject::Datanode(1), dead, later),
             Some(0),
             "after a quiet time it counts at once"
         );
-        assert_eq!(damper.due(Subject::Datanode(1), true, later + 1000), None);
-        assert_eq!(damper.due(Subject::Datanode(1), true, later + 6000), Some(5000));
+        assert_eq!(damper.due(Subject::Datanode(1), dead, later + 1000), None);
+        assert_eq!(damper.due(Subject::Datanode(1), dead, later + 6000), Some(5000));
     }
 
     #[test]
