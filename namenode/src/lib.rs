@@ -35,7 +35,7 @@ pub use authority::{enroll_restored, is_founded, reissue_expired, reissue_moved}
 pub use config::Config;
 pub use dashboard::countdown::{Countdown, Outlook};
 pub use dashboard::relay::{DashboardRelay, NodeAction, NodeControl};
-pub use dashboard::slow_motion::SLOW_MOTION_RATE;
+pub use dashboard::slow_motion::{SLOW_MOTION_RATE, is_slow_motion};
 pub use raft::observer::Observer;
 pub use raft_thread::start_raft_thread;
 pub use run::{run, run_checked};

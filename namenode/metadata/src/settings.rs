@@ -22,6 +22,14 @@ const DAY_MS: u64 = 24 * 3_600_000;
 pub const SAFE_MODE: &str = cairn_proto::safe_mode::SETTING;
 /// Name of the setting for the time for which the chunks of a backup are held.
 pub const BACKUP_HOLD_MS: &str = "backup_hold_ms";
+/// Name of the setting for the silence after which a datanode gets no new chunks.
+pub const SUSPECT_AFTER_MS: &str = "suspect_after_ms";
+/// Name of the setting for the silence after which a datanode is dead.
+pub const DEAD_AFTER_MS: &str = "dead_after_ms";
+/// Name of the setting for the rate of repair on each datanode.
+pub const REPAIR_RATE: &str = "repair_bytes_per_second";
+/// Name of the setting for the rate of compaction on each datanode.
+pub const COMPACTION_RATE: &str = "compaction_bytes_per_second";
 /// Name of the setting for the longest time for which repair waits for a dead datanode.
 pub const REPAIR_WAIT_MS: &str = "repair_wait_ms";
 /// Name of the setting for the fewest replicas of a new chunk.
@@ -59,12 +67,12 @@ const DEFINITIONS: [Definition; 15] = [
         "time for which the data of a metadata backup is held; 0: off",
     ),
     define(
-        "compaction_bytes_per_second",
+        COMPACTION_RATE,
         "bytes/s",
         (0, u64::MAX),
         "compaction for each datanode (default: for each disk); 0: no limit; 1: paused",
     ),
-    define("dead_after_ms", "ms", (1000, 30 * DAY_MS), "silence after which a datanode is dead"),
+    define(DEAD_AFTER_MS, "ms", (1000, 30 * DAY_MS), "silence after which a datanode is dead"),
     define(DEFAULT_REPLICATION, "", (1, 16), "replicas of new files"),
     define(
         MIN_REPLICAS,
@@ -79,7 +87,7 @@ const DEFINITIONS: [Definition; 15] = [
         "with TLS, datanodes give a user only the bytes of readable files",
     ),
     define(
-        "repair_bytes_per_second",
+        REPAIR_RATE,
         "bytes/s",
         (0, u64::MAX),
         "repair for each datanode (default: more with over 4 disks); 0: no limit; 1: paused",
@@ -97,12 +105,7 @@ const DEFINITIONS: [Definition; 15] = [
         "disks that are not encrypted are reported, and new ones refused",
     ),
     define(SAFE_MODE, "switch", (0, 1), "the cluster rejects changes"),
-    define(
-        "suspect_after_ms",
-        "ms",
-        (1000, 30 * DAY_MS),
-        "silence after which a datanode gets no new chunks",
-    ),
+    define(SUSPECT_AFTER_MS, "ms", (1000, 30 * DAY_MS), "silence after which a datanode gets no new chunks"),
     define(TRASH_KEEP_MS, "ms", (0, 3650 * DAY_MS), "time for which removed files are kept; 0: off"),
     define(MAX_NAMES_SETTING, "", (1, 1_000_000_000), "most names that the trash keeps for mounts and S3"),
     define(
@@ -141,6 +144,11 @@ pub fn value(meta: &Meta, name: &str) -> Option<u64> {
         TRASH_KEEP_MS => Some(u64::try_from(meta.trash_keep_ns / MS).unwrap_or(0)),
         _ => meta.settings.iter().find(|setting| setting.name == name).map(|setting| setting.value),
     }
+}
+
+/// Returns the value that is in force according to a leader's list, whether it was set or configured.
+pub fn in_force(settings: &[SettingInfo], name: &str) -> Option<u64> {
+    settings.iter().find(|setting| setting.name == name).map(|setting| setting.value)
 }
 
 /// Returns the value of [`MIN_REPLICAS`].

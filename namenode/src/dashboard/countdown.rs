@@ -2,15 +2,12 @@
 
 use std::fmt;
 
-use cairn_metadata::settings::REPAIR_WAIT_MS;
+use cairn_metadata::settings::{DEAD_AFTER_MS, REPAIR_RATE, REPAIR_WAIT_MS, SUSPECT_AFTER_MS, in_force};
 use cairn_ops::names;
 use cairn_planner::liveness::repair_wait_ms;
 use cairn_proto::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness, SettingInfo};
 use cairn_proto::units::span;
 use serde_json::{Value, json};
-
-const DEAD_AFTER_MS: &str = "dead_after_ms";
-const SUSPECT_AFTER_MS: &str = "suspect_after_ms";
 
 /// What happens if a datanode stays silent. It prints as a clause, such as "repair begins in 7 s".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,9 +45,9 @@ impl Countdown {
             return None;
         }
 
-        let dead_after_ms = value(settings, DEAD_AFTER_MS)?.max(value(settings, SUSPECT_AFTER_MS)?);
+        let dead_after_ms = in_force(settings, DEAD_AFTER_MS)?.max(in_force(settings, SUSPECT_AFTER_MS)?);
         let dead_in_ms = dead_after_ms.saturating_sub(node.last_heard_ms);
-        let awaited_ms = repair_wait_ms(node.used, value(settings, REPAIR_WAIT_MS).unwrap_or(0));
+        let awaited_ms = repair_wait_ms(node.used, in_force(settings, REPAIR_WAIT_MS).unwrap_or(0));
 
         let outlook = match node.admin() {
             // A new leader knows only the bytes of a datanode that it has not heard.
@@ -76,7 +73,7 @@ impl fmt::Display for Countdown {
                 if all == urgent { Ok(()) } else { write!(out, ", for chunks in danger in {urgent}") }
             }
             Outlook::Paused => {
-                out.write_str("repair is paused (`cairn config unset repair_bytes_per_second` resumes it)")
+                write!(out, "repair is paused (`cairn config unset {REPAIR_RATE}` resumes it)")
             }
             Outlook::TooFewDatanodes => out.write_str("too few datanodes are left for a full repair"),
             Outlook::Maintenance => out.write_str("repair waits for the end of its maintenance"),
@@ -100,7 +97,7 @@ pub(super) fn most_urgent(status: &ClusterStatus, settings: &[SettingInfo]) -> V
 fn is_silent(node: &DatanodeInfo, settings: &[SettingInfo]) -> bool {
     match node.liveness() {
         Liveness::Suspect => true,
-        Liveness::Unknown => value(settings, SUSPECT_AFTER_MS).is_some_and(|ms| node.last_heard_ms >= ms),
+        Liveness::Unknown => in_force(settings, SUSPECT_AFTER_MS).is_some_and(|ms| node.last_heard_ms >= ms),
         _ => false,
     }
 }
@@ -113,10 +110,6 @@ fn leaves_too_few(status: &ClusterStatus, silent: &DatanodeInfo) -> bool {
     };
     let wanted = status.fs.as_ref().map_or(1, |stats| stats.default_replication);
     status.datanodes.iter().filter(takes_replicas).count() < wanted as usize
-}
-
-fn value(settings: &[SettingInfo], name: &str) -> Option<u64> {
-    settings.iter().find(|setting| setting.name == name).map(|setting| setting.value)
 }
 
 /// Rounds up to whole seconds, so that a wait never reads as "0 s".

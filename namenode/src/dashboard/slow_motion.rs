@@ -1,13 +1,12 @@
 //! The switch that slows the repair of a local cluster. Its only state is the setting `repair_bytes_per_second`.
 
+use cairn_metadata::settings::REPAIR_RATE;
 use cairn_proto::fs::SettingInfo;
 use serde_json::Value;
 
 /// The rate of repair in slow motion, in bytes a second for each datanode. The README's repair then takes about 20 s.
 /// The odd byte tells it from a rate that a user has set.
 pub const SLOW_MOTION_RATE: u64 = (768 << 10) + 1;
-
-const SETTING: &str = "repair_bytes_per_second";
 
 /// The position of the switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,11 +21,15 @@ impl SlowMotion {
     /// Returns the position in a sample; `None` if it is a refusal, or from a leader of 0.5.0 or earlier.
     pub(super) fn of(sample: &str) -> Option<SlowMotion> {
         let sample: Value = serde_json::from_str(sample).ok()?;
-        Some(match sample.get("repair_limit")?.as_u64() {
+        Some(SlowMotion::at(sample.get("repair_limit")?.as_u64()))
+    }
+
+    fn at(repair_limit: Option<u64>) -> SlowMotion {
+        match repair_limit {
             None => SlowMotion::Off,
             Some(SLOW_MOTION_RATE) => SlowMotion::On,
             Some(_) => SlowMotion::Overridden,
-        })
+        }
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -38,9 +41,17 @@ impl SlowMotion {
     }
 }
 
+/// Whether slow motion is on in a cluster with these settings.
+pub fn is_slow_motion(settings: &[SettingInfo]) -> bool {
+    SlowMotion::at(repair_limit(settings)) == SlowMotion::On
+}
+
 /// Returns the rate of repair that is set in the running cluster, if one is.
 pub(super) fn repair_limit(settings: &[SettingInfo]) -> Option<u64> {
-    settings.iter().find(|setting| setting.name == SETTING && setting.changed).map(|setting| setting.value)
+    settings
+        .iter()
+        .find(|setting| setting.name == REPAIR_RATE && setting.changed)
+        .map(|setting| setting.value)
 }
 
 #[cfg(test)]
@@ -58,5 +69,14 @@ mod tests {
             assert_eq!(position(Some(own)), Some(SlowMotion::Overridden));
         }
         assert_eq!(SlowMotion::of(r#"{"error":"no leader answers"}"#), None);
+
+        let rate =
+            |value, changed| SettingInfo { name: REPAIR_RATE.into(), value, changed, ..Default::default() };
+        assert!(is_slow_motion(&[rate(SLOW_MOTION_RATE, true)]));
+        assert!(!is_slow_motion(&[rate(768 << 10, true)]));
+        assert!(
+            !is_slow_motion(&[rate(SLOW_MOTION_RATE, false)]),
+            "the switch cannot unset a configured rate"
+        );
     }
 }

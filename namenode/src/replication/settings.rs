@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_metadata::backup_hold::{DEFAULT_HOLD_MS, Hold};
+use cairn_metadata::settings::{COMPACTION_RATE, DEAD_AFTER_MS, REPAIR_RATE, SUSPECT_AFTER_MS};
 use cairn_metadata::trash::{DEFAULT_MAX_NAMES, DEFAULT_MIN_AGE_MS};
 use cairn_metadata::{restore, settings};
 use cairn_planner::liveness::LivenessTimeouts;
@@ -100,21 +101,15 @@ impl Default for Settings {
     }
 }
 
-/// Names of the settings that a running cluster may have instead of the configuration.
-const DEAD_AFTER: &str = "dead_after_ms";
-const SUSPECT_AFTER: &str = "suspect_after_ms";
-const REPAIR_RATE: &str = "repair_bytes_per_second";
-const COMPACTION_RATE: &str = "compaction_bytes_per_second";
-
 impl Settings {
     /// Returns the settings with those that the cluster has instead.
     pub(super) fn under(&self, meta: &Meta) -> Settings {
         let value = |name| settings::value(meta, name);
         let span = |name, configured| value(name).map_or(configured, Duration::from_millis);
-        let suspect_after = span(SUSPECT_AFTER, self.suspect_after);
+        let suspect_after = span(SUSPECT_AFTER_MS, self.suspect_after);
         Settings {
             // Set one by one, they may contradict each other for a while.
-            dead_after: span(DEAD_AFTER, self.dead_after).max(suspect_after),
+            dead_after: span(DEAD_AFTER_MS, self.dead_after).max(suspect_after),
             suspect_after,
             repair_wait: span(settings::REPAIR_WAIT_MS, self.repair_wait),
             copy_bytes_per_second: value(REPAIR_RATE).or(self.copy_bytes_per_second),
@@ -132,8 +127,8 @@ impl Settings {
             settings::MIN_REPLICAS => Some(1),
             MAX_NAMES_SETTING => Some(DEFAULT_MAX_NAMES),
             MIN_AGE_SETTING => Some(DEFAULT_MIN_AGE_MS),
-            DEAD_AFTER => Some(millis(self.dead_after)),
-            SUSPECT_AFTER => Some(millis(self.suspect_after)),
+            DEAD_AFTER_MS => Some(millis(self.dead_after)),
+            SUSPECT_AFTER_MS => Some(millis(self.suspect_after)),
             settings::REPAIR_WAIT_MS => Some(millis(self.repair_wait)),
             REPAIR_RATE => Some(self.copy_pace()),
             COMPACTION_RATE => Some(self.budget(1, Scarcity::default()).saving_rate),
@@ -196,7 +191,7 @@ mod tests {
     fn the_cluster_has_the_last_word() {
         let configured = Settings::default();
         let set = |name: &str, value| Setting { name: name.into(), value };
-        let settings = vec![set(REPAIR_RATE, 7), set(SUSPECT_AFTER, 60_000)];
+        let settings = vec![set(REPAIR_RATE, 7), set(SUSPECT_AFTER_MS, 60_000)];
         let now = configured.under(&Meta { settings, ..Meta::default() });
         assert_eq!((now.copy_bytes_per_second, now.suspect_after), (Some(7), Duration::from_secs(60)));
         let rates =
@@ -209,6 +204,6 @@ mod tests {
         assert_eq!(now.dead_after, Duration::from_secs(60), "never before it is suspect");
         let hold = Hold::of(&Meta::default());
         assert_eq!(configured.under(&Meta::default()), Settings { hold, ..configured.clone() });
-        assert_eq!(configured.configured(DEAD_AFTER), Some(10_000));
+        assert_eq!(configured.configured(DEAD_AFTER_MS), Some(10_000));
     }
 }

@@ -49,11 +49,6 @@ impl View {
         Ok(View { status: status?, settings: settings.unwrap_or_default() })
     }
 
-    /// Returns the value of a setting that is in force.
-    pub fn setting(&self, name: &str) -> Option<u64> {
-        self.settings.iter().find(|setting| setting.name == name).map(|setting| setting.value)
-    }
-
     /// Returns the datanode at an address. A wiped one has joined again with a higher number.
     pub fn datanode(&self, address: &str) -> Option<&DatanodeInfo> {
         self.status.datanodes.iter().filter(|known| known.address == address).max_by_key(|known| known.node)

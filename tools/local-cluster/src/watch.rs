@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use cairn_cli::output;
 use cairn_engine::Cluster;
 use cairn_engine::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness};
+use cairn_metadata::settings::{DEAD_AFTER_MS, REPAIR_RATE, in_force};
 use cairn_ops::health::{counted, repair_obstacle, under_replicated};
 use cairn_ops::repair::RepairState;
 use cairn_ops::summary::Summary;
@@ -17,7 +18,6 @@ use cairn_ops::summary::Summary;
 use super::console::Console;
 use super::local::{LocalCluster, alive};
 use super::ready::View;
-use super::repair_rate;
 use super::spec::{ClusterSpec, Node, Role};
 
 /// Time without progress after which the repair has failed, besides the time that the settings explain.
@@ -224,9 +224,9 @@ fn leader_address(status: &ClusterStatus) -> Option<&str> {
 /// Returns the longest time without a finished copy: a death has to be noticed, and a datanode shares its rate between
 /// a few chunks.
 fn patience(view: &View) -> Duration {
-    let dead_after = Duration::from_millis(view.setting("dead_after_ms").unwrap_or(0));
+    let dead_after = Duration::from_millis(in_force(&view.settings, DEAD_AFTER_MS).unwrap_or(0));
     let chunk_bytes = view.status.fs.as_ref().map_or(0, |stats| stats.chunk_size);
-    let copying = view.setting(repair_rate::SETTING).and_then(|rate| (4 * chunk_bytes).checked_div(rate));
+    let copying = in_force(&view.settings, REPAIR_RATE).and_then(|rate| (4 * chunk_bytes).checked_div(rate));
     REPAIR_TIMEOUT + dead_after + Duration::from_secs(copying.unwrap_or(0))
 }
 
@@ -282,6 +282,7 @@ impl Watch {
     async fn poll(&mut self, client: &Cluster, console: &mut Console) -> Result<Course> {
         let killed = Instant::now();
         loop {
+            // With the settings each time: `patience` depends on a rate that a user may change meanwhile.
             let view = View::of(client).await.context(NO_LEADER)?;
             self.check_victims_stopped()?;
             self.show_new_leader(&view.status, console);
@@ -508,7 +509,7 @@ mod tests {
         let mut slow = view(RepairInfo { in_flight: 1, ..lacking() });
         slow.status.fs = Some(FsStats { chunk_size: 64 << 20, ..FsStats::default() });
         slow.settings =
-            vec![SettingInfo { name: repair_rate::SETTING.into(), value: 512 << 10, ..Default::default() }];
+            vec![SettingInfo { name: REPAIR_RATE.into(), value: 512 << 10, ..Default::default() }];
         assert_eq!(result(vec![&slow; 300]), None);
 
         let mut awaited = view(RepairInfo { waiting: 3, ..lacking() });
