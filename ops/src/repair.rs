@@ -43,6 +43,8 @@ pub struct Repair {
     pub bytes_left: u64,
     /// The estimate, if all of the work is known and can proceed.
     pub seconds_left: Option<u64>,
+    /// What this leader has repaired, in words; `None` if that is nothing, or repair is not idle.
+    pub completed: Option<String>,
 }
 
 impl Repair {
@@ -73,21 +75,26 @@ impl Repair {
             _ if is_done => (RepairState::Idle, idle(&info)),
             _ => (RepairState::Copying, copying(&info, chunks_left, seconds_left)),
         };
-        Repair { state, text, chunks_left, bytes_left: info.bytes_left, seconds_left }
+        let completed = repaired(&info).filter(|_| state == RepairState::Idle);
+        Repair { state, text, chunks_left, bytes_left: info.bytes_left, seconds_left, completed }
     }
 
     pub(crate) fn as_json(&self) -> Value {
         json!({
             "state": self.state.name(), "text": self.text, "chunks_left": self.chunks_left,
-            "bytes_left": self.bytes_left, "seconds_left": self.seconds_left,
+            "bytes_left": self.bytes_left, "seconds_left": self.seconds_left, "completed": self.completed,
         })
     }
 }
 
 fn idle(info: &fs::RepairInfo) -> String {
+    repaired(info).map_or("idle".into(), |work| format!("idle; {work}"))
+}
+
+fn repaired(info: &fs::RepairInfo) -> Option<String> {
     match info.chunks_repaired {
-        0 => "idle".into(),
-        count => format!("idle; {} repaired, {}", counted(count, "chunk"), size(info.bytes_copied)),
+        0 => None,
+        count => Some(format!("{} repaired, {}", counted(count, "chunk"), size(info.bytes_copied))),
     }
 }
 
@@ -152,6 +159,21 @@ mod tests {
             let repair = shown(info);
             assert_eq!((repair.state, repair.seconds_left), (state, None), "{info:?}");
             assert!(!repair.text.contains("to go"), "{}", repair.text);
+        }
+    }
+
+    #[test]
+    fn only_an_idle_repair_that_has_done_work_is_completed() {
+        let done = fs::RepairInfo { chunks_repaired: 4, bytes_copied: 8 << 20, ..Default::default() };
+        assert_eq!(shown(done).text, "idle; 4 chunks repaired, 8.0 MiB");
+        assert_eq!(shown(done).as_json()["completed"], "4 chunks repaired, 8.0 MiB");
+        for info in [
+            fs::RepairInfo::default(),
+            fs::RepairInfo { under_replicated: 1, ..done },
+            fs::RepairInfo { under_replicated: 1, missing: 1, ..done },
+            fs::RepairInfo { counting: true, ..done },
+        ] {
+            assert_eq!(shown(info).completed, None, "{info:?}");
         }
     }
 }

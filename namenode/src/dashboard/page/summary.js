@@ -119,9 +119,10 @@ function drawWarnings(all) {
 function drawRepair(repair, countdown) {
   const text = countdown && repair.state === "idle" ? "" : repair?.text ?? "–";
   // The headline stays "degraded" while a datanode is dead, so this line has to show the success.
-  const repaired = text.match(/^idle; (.+)/)?.[1];
-  fill(at("repair"), ...withCode(repaired ? `complete: ${repaired}` : text));
-  at("repair").classList.toggle("complete", Boolean(repaired));
+  // A leader of 0.5.0 or earlier tells it only in the text.
+  const completed = countdown ? null : repair?.completed;
+  fill(at("repair"), ...withCode(completed ? `complete: ${completed}` : text));
+  at("repair").classList.toggle("complete", Boolean(completed));
   fill(at("countdown"), ...withCode(countdown?.text ?? ""));
 
   mostBytesLeft = repair?.state === "idle" ? 0 : Math.max(mostBytesLeft, repair?.bytes_left ?? 0);
