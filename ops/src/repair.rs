@@ -112,7 +112,11 @@ fn copying(info: &fs::RepairInfo, chunks_left: u64, seconds_left: Option<u64>) -
         return format!("{lack}; {} in flight", counted(info.in_flight, "transfer"));
     }
     let chunks = counted(chunks_left, "chunk");
-    let mut text = format!("{chunks} left ({}), {} in flight", size(info.bytes_left), info.in_flight);
+    let mut text = match info.bytes_left {
+        // The leader counts no bytes for the rebuild of a stripe.
+        0 => format!("{chunks} left, {} in flight", info.in_flight),
+        bytes => format!("{chunks} left ({}), {} in flight", size(bytes), info.in_flight),
+    };
     if info.bytes_per_second > 0 {
         text += &format!(", {}/s", size(info.bytes_per_second));
     }
@@ -142,6 +146,8 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(shown(running).text, "4 chunks left (8.0 MiB), 2 in flight, 1.0 MiB/s, about 8 s to go");
+        let rebuilding = fs::RepairInfo { bytes_left: 0, bytes_per_second: 0, ..running };
+        assert_eq!(shown(rebuilding).text, "4 chunks left, 2 in flight");
         let moving = fs::RepairInfo { under_replicated: 0, ..running };
         assert_eq!(shown(moving).text, "no chunk lacks a replica; 2 transfers in flight");
         let lost = fs::RepairInfo { under_replicated: 1, missing: 1, ..running };
