@@ -87,26 +87,31 @@ struct Change {
 
 /// Delays the changes of a state that changes often.
 #[derive(Debug, Default)]
-struct Damper(BTreeMap<Subject, Change>);
+struct Damper {
+    changes: BTreeMap<Subject, Change>,
+    /// The most chunks that have lacked replicas at a time since their state was last known.
+    lacked: u64,
+}
 
 impl Damper {
     /// Forgets since when states differ, because this namenode has stopped comparing them.
     fn interrupt(&mut self) {
-        self.0.values_mut().for_each(|change| change.pending = None);
+        self.changes.values_mut().for_each(|change| change.pending = None);
+        self.lacked = 0;
     }
 
     /// Takes the state of `subject`, if it differs from the recorded one. Returns for how many milliseconds that state has
     /// lasted, if it is to be recorded now.
     fn due(&mut self, subject: Subject, state: Option<EventKind>, now_ms: u64) -> Option<u64> {
         let Some(kind) = state else {
-            if let Some(change) = self.0.get_mut(&subject) {
+            if let Some(change) = self.changes.get_mut(&subject) {
                 change.pending = None;
             }
             return None;
         };
 
         // Chunks can pass from one unrecorded state to another, which must not get the time of the first.
-        let change = self.0.entry(subject).or_default();
+        let change = self.changes.entry(subject).or_default();
         let since_ms = change.pending.filter(|it| it.kind == kind).map_or(now_ms, |it| it.since_ms);
         change.pending = Some(Pending { kind, since_ms });
 
@@ -133,6 +138,17 @@ fn due_events(
     damper: &mut Damper,
     (now_ms, now_ns): (u64, i64),
 ) -> Vec<Event> {
+    let repair = status.repair.unwrap_or_default();
+    let (kind, chunks) = match (repair.missing, repair.under_replicated) {
+        (0, 0) => (EventKind::ChunksWhole, 0),
+        (0, lacking) => (EventKind::ChunksLacking, lacking),
+        (missing, _) => (EventKind::ChunksMissing, missing),
+    };
+    // While the leader counts, only a loss is certain. A whole repair can fit into that time.
+    let is_known = !repair.counting || kind == EventKind::ChunksMissing;
+    let lacked = lacked.max(damper.lacked);
+    damper.lacked = if is_known { 0 } else { lacked };
+
     let mut events = Vec::new();
     let mut add = |subject, differs: bool, event: Event| {
         if let Some(delay_ns) = damper.due(subject, differs.then(|| event.kind()), now_ms).map(nanoseconds) {
@@ -177,14 +193,6 @@ fn due_events(
         };
         add(Subject::Datanode(node.node), kind.is_some(), event);
     }
-    let repair = status.repair.unwrap_or_default();
-    let (kind, chunks) = match (repair.missing, repair.under_replicated) {
-        (0, 0) => (EventKind::ChunksWhole, 0),
-        (0, lacking) => (EventKind::ChunksLacking, lacking),
-        (missing, _) => (EventKind::ChunksMissing, missing),
-    };
-    // While the leader counts, only a loss is certain.
-    let is_known = !repair.counting || kind == EventKind::ChunksMissing;
     let chunk_event = |kind: EventKind, chunks| Event { kind: kind.into(), chunks, ..Event::default() };
     let recorded = events::chunks(log);
     if is_known && kind == EventKind::ChunksWhole && recorded == kind && lacked > 0 {
@@ -298,6 +306,21 @@ mod tests {
         // A repair that was over before anybody looked.
         let quick = due_events(&EventLog::default(), (&live, 7), &mut Damper::default(), (5, 5));
         assert_eq!(kinds(&quick), [EventKind::ChunksLacking, EventKind::ChunksWhole]);
+    }
+
+    #[test]
+    fn a_repair_that_ends_while_the_leader_counts_is_recorded() {
+        let (log, mut damper) = (EventLog::default(), Damper::default());
+        let counted = status(Liveness::Live, 0);
+        let mut counting = counted.clone();
+        counting.repair.as_mut().unwrap().counting = true;
+        assert_eq!(due_events(&log, (&counting, 7), &mut damper, (1, 1)), []);
+        assert_eq!(due_events(&log, (&counting, 0), &mut damper, (2, 2)), []);
+
+        let events = due_events(&log, (&counted, 0), &mut damper, (3, 3));
+        assert_eq!(kinds(&events), [EventKind::ChunksLacking, EventKind::ChunksWhole]);
+        assert_eq!(events[0].chunks, 7);
+        assert_eq!(due_events(&log, (&counted, 0), &mut damper, (QUIET_MS, 4)), []);
     }
 
     #[test]

@@ -30,9 +30,9 @@ fn the_events_of_a_night_outlive_their_leader() {
     wait_for("the end of the repair", "chunks_whole");
     let before = events(&cluster);
     cluster.kill(&cluster.leader());
-    let after = cluster.wait_for("the next leader", |_| {
+    let after = cluster.wait_for("the next leader", |status| {
         let events = events(&cluster);
-        events.len() > before.len() && events[..before.len()] == before[..]
+        status["datanodes"].is_array() && events.len() > before.len() && events[..before.len()] == before[..]
     });
     // The new leader has never heard the dead datanode, but knows since when it is silent.
     let dead = |status: &Value| {
