@@ -16,6 +16,7 @@ mod directory;
 mod drain;
 mod duplicates;
 mod encryption;
+mod ended_chunks;
 pub mod format;
 mod grant;
 mod hang_detector;
@@ -81,6 +82,7 @@ use choose_directory::{Purpose, Turns};
 use classes::ClassDigest;
 use directory::SpaceUsage;
 use duplicates::DuplicateReplicas;
+use ended_chunks::EndedChunks;
 use identity::Identity;
 use lookup::Replicas;
 use replica::State;
@@ -137,6 +139,7 @@ pub struct Store {
     turns: Mutex<Turns>,
     class_digest: ClassDigest,
     duplicates: DuplicateReplicas,
+    ended_chunks: Mutex<EndedChunks>,
     /// Number of times that a disk has begun to hang.
     hangs: Sender<u64>,
     locked_chunks: Mutex<HashSet<u64>>,
@@ -250,12 +253,13 @@ impl Store {
         replica.sync()
     }
 
-    /// Ends the chain that writes an open chunk, and returns the commit records whose bytes are on disk, as the answer
-    /// to the leader's order.
+    /// Ends the chain that writes an open chunk, also one that has not arrived yet. Returns the commit records whose bytes
+    /// are on disk, as the answer to the leader's order.
     pub fn end_writes(&self, chunk: u64) -> Result<OrderResult> {
         self.check_reachable(chunk)?;
         let lock = self.lock_chunk(chunk)?;
-        let replica = self.get_locked(&lock).map_err(|error| match self.failed_directories().first() {
+        let found = self.get_locked(&lock).inspect_err(|_| self.ended_chunks.lock().insert(chunk));
+        let replica = found.map_err(|error| match self.failed_directories().first() {
             Some(failed) if error.code == ErrorCode::ChunkNotFound => {
                 ErrorCode::DiskFailed.because(format!("chunk {chunk} may be in {}", failed.path))
             }

@@ -127,6 +127,7 @@ impl Store {
             reports,
             identity: Mutex::new(identities),
             duplicates,
+            ended_chunks: Mutex::default(),
             hangs: watch::Sender::new(0),
             locked_chunks: Mutex::new(HashSet::new()),
             released: Condvar::new(),

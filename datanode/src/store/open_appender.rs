@@ -60,6 +60,7 @@ impl Store {
         let replica = match self.get_locked(&lock) {
             Ok(replica) => replica,
             Err(error) if error.code == ErrorCode::ChunkNotFound && length == 0 => {
+                self.ended_chunks.lock().check(chunk)?;
                 self.create_replica(chunk, new)?
             }
             Err(error) => return Err(error),

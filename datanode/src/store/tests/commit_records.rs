@@ -76,3 +76,16 @@ fn a_replica_on_a_disk_that_is_missing_is_not_reported_as_never_written() {
     assert!(is_whole(&ask(CHUNK).unwrap()));
     assert_eq!(ask(CHUNK + 1).unwrap_err().code, ErrorCode::ChunkNotFound);
 }
+
+#[test]
+fn a_chunk_that_was_reported_as_never_written_takes_no_chain() {
+    let dir = TempDir::new().unwrap();
+    let store = open(&[dir.path()], None).unwrap();
+    let (ours, _theirs) = stream();
+    assert_eq!(store.end_writes(CHUNK).unwrap_err().code, ErrorCode::ChunkNotFound);
+
+    let refusal = store.open_appender(CHUNK, 0, &ours).err().expect("a refusal");
+    assert_eq!(refusal.code, ErrorCode::ChunkSealed);
+    assert_eq!(store.end_writes(CHUNK).unwrap_err().code, ErrorCode::ChunkNotFound);
+    store.open_appender(CHUNK + 1, 0, &ours).unwrap();
+}

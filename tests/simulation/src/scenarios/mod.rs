@@ -73,6 +73,7 @@ pub const ALL: &[Scenario] = scenarios![
     mounts::appends_to_a_delegated_file_are_stored_once,
     mounts::appends_of_an_expired_session_overwrite_nothing,
     mounts::a_mount_loses_nothing_in_a_long_outage,
+    mounts::a_chunk_that_is_sealed_before_its_chain_opens_takes_no_bytes,
     mounts::a_mount_gets_errors_after_the_end_of_its_session,
     mounts::a_cut_off_mount_loses_only_the_names_from_its_first_conflict_on,
     mounts::a_cut_off_mount_loses_only_what_a_taken_lock_covers,

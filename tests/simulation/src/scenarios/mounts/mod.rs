@@ -6,6 +6,7 @@
 mod calls;
 mod delegated_files;
 mod kernel;
+mod late_chain;
 mod long_outage;
 mod owner;
 mod page_cache;
@@ -29,6 +30,7 @@ pub use self::delegated_files::{
     appends_to_a_delegated_file_are_stored_once, direct_writes_to_a_delegated_file_reach_the_next_open,
 };
 use self::kernel::{Linux, Sys};
+pub use self::late_chain::a_chunk_that_is_sealed_before_its_chain_opens_takes_no_bytes;
 pub use self::long_outage::{
     a_mount_gets_errors_after_the_end_of_its_session, a_mount_loses_nothing_in_a_long_outage,
 };
