@@ -29,7 +29,7 @@ on h3 'mv /var/lib/cairn/node /var/lib/cairn/node.away'
 on h1 "cd; $(block upgrading.md 'sh upgrade.sh cairn_NEW') &> upgrade.log" &
 upgrade=$!
 eventually h1 'grep "Upgrading h4" ~/upgrade.log'
-eventually h1 '[ $(sed -n "/Upgrading h3/,\$p" ~/upgrade.log | grep -c NAMENODES_UNREACHABLE) -ge 2 ]'
+eventually h1 '[ $(sed -n "/Upgrading h3/,\$p" ~/upgrade.log | grep -c "1 namenode unreachable") -ge 2 ]'
 runs released.deb h2 h1
 
 step 'the cause is fixed, and the script goes on'
