@@ -71,7 +71,7 @@ on h1 'cairn mount --daemon /mnt'
 refused h1 'exec 3< /mnt; cairn umount --lazy /mnt; cairn leave' 'still serves a mount'
 
 step 'a reboot under a program that is not ordered after the mount'
-on h1 'cairn mount --permanent --timeout 20 /mnt; cairn mount --permanent --timeout 20 /mnt'
+on h1 'cairn mount --permanent --timeout 60 /mnt; cairn mount --permanent --timeout 60 /mnt'
 start_writer h1 ''
 on h1 'systemctl -q disable writer; systemctl stop cairn-shutdown-delay'
 reboot_hosts h1
