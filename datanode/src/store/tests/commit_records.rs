@@ -84,7 +84,7 @@ fn a_chunk_that_was_reported_as_never_written_takes_no_chain() {
     let (ours, _theirs) = stream();
     assert_eq!(store.end_writes(CHUNK).unwrap_err().code, ErrorCode::ChunkNotFound);
 
-    let refusal = store.open_appender(CHUNK, 0, &ours).err().expect("a refusal");
+    let refusal = store.open_appender(CHUNK, 0, &ours).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::ChunkSealed);
     assert_eq!(store.end_writes(CHUNK).unwrap_err().code, ErrorCode::ChunkNotFound);
     store.open_appender(CHUNK + 1, 0, &ours).unwrap();
