@@ -122,7 +122,8 @@ fn items_of_programs_and_of_commands_give_way_to_a_write() {
         "--namenodes 1 --datanodes 1 --capacity 32M --chunk-size 2M --session-lease 3 --garbage-grace 3";
     let cluster = Cluster::up(&shape.split(' ').collect::<Vec<_>>());
     let file = cluster.scratch("file");
-    make_file(&file, 20 << 20, 1);
+    // There is room for 20 MiB. A file that filled it could have the leader purge the trash before the next write.
+    make_file(&file, 14 << 20, 1);
     cluster.ok(&["put", text(&file), "/old"]);
     let status: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"])).unwrap();
     let namenodes = serde_json::from_value(status["namenodes"].clone()).unwrap();
