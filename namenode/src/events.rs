@@ -46,8 +46,8 @@ pub async fn keep(member: Weak<Member>) {
             }
             let (Some(status), Ok(log)) = (status(&member), member.view(events::log)) else { continue };
             let now = (member.replication.now_ms(), member.replication.now_ns());
-            let lacked = member.replication.take_most_lacking();
-            (member.proposer.clone(), due_events(&log, (&status, lacked), &mut damper, now))
+            let take_most_lacking = || member.replication.take_most_lacking();
+            (member.proposer.clone(), due_events(&log, &status, take_most_lacking, &mut damper, now))
         };
         if events.is_empty() {
             continue;
@@ -89,15 +89,12 @@ struct Change {
 #[derive(Debug, Default)]
 struct Damper {
     changes: BTreeMap<Subject, Change>,
-    /// The most chunks that have lacked replicas at a time since their state was last known.
-    lacked: u64,
 }
 
 impl Damper {
     /// Forgets since when states differ, because this namenode has stopped comparing them.
     fn interrupt(&mut self) {
         self.changes.values_mut().for_each(|change| change.pending = None);
-        self.lacked = 0;
     }
 
     /// Takes the state of `subject`, if it differs from the recorded one. Returns for how many milliseconds that state has
@@ -130,11 +127,12 @@ impl Damper {
     }
 }
 
-/// Returns the events that lead from the recorded state to that of `status`. `lacked`: the most chunks that lacked
-/// replicas at a time since the last call.
+/// Returns the events that lead from the recorded state to that of `status`. `take_most_lacking` returns the most
+/// chunks that lacked replicas at a time since it was last called.
 fn due_events(
     log: &EventLog,
-    (status, lacked): (&ClusterStatus, u64),
+    status: &ClusterStatus,
+    take_most_lacking: impl FnOnce() -> u64,
     damper: &mut Damper,
     (now_ms, now_ns): (u64, i64),
 ) -> Vec<Event> {
@@ -146,8 +144,7 @@ fn due_events(
     };
     // While the leader counts, only a loss is certain. A whole repair can fit into that time.
     let is_known = !repair.counting || kind == EventKind::ChunksMissing;
-    let lacked = lacked.max(damper.lacked);
-    damper.lacked = if is_known { 0 } else { lacked };
+    let lacked = if is_known { take_most_lacking() } else { 0 };
 
     let mut events = Vec::new();
     let mut add = |subject, differs: bool, event: Event| {
@@ -195,7 +192,7 @@ fn due_events(
     }
     let chunk_event = |kind: EventKind, chunks| Event { kind: kind.into(), chunks, ..Event::default() };
     let recorded = events::chunks(log);
-    if is_known && kind == EventKind::ChunksWhole && recorded == kind && lacked > 0 {
+    if kind == EventKind::ChunksWhole && recorded == kind && lacked > 0 {
         // The repair took less time than that between two comparisons.
         add(Subject::Chunks, true, chunk_event(EventKind::ChunksLacking, lacked));
         let is_added = events.last().is_some_and(|event| event.kind() == EventKind::ChunksLacking);
@@ -270,6 +267,8 @@ fn nanoseconds(ms: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use cairn_proto::fs::{FailedDirectory, FsStats, NamenodeInfo, RepairInfo};
 
     use super::*;
@@ -289,22 +288,22 @@ mod tests {
     fn only_differences_from_the_record_become_events() {
         let (mut log, mut damper) = (EventLog::default(), Damper::default());
         let live = status(Liveness::Live, 0);
-        assert!(due_events(&log, (&live, 0), &mut damper, (1, 1)).is_empty());
-        let dead = due_events(&log, (&status(Liveness::Dead, 7), 7), &mut damper, (2, 2));
+        assert!(due_events(&log, &live, || 0, &mut damper, (1, 1)).is_empty());
+        let dead = due_events(&log, &status(Liveness::Dead, 7), || 7, &mut damper, (2, 2));
         assert_eq!(kinds(&dead), [EventKind::DatanodeDead, EventKind::ChunksLacking]);
         assert_eq!((dead[0].name.as_str(), dead[1].chunks), ("dn3", 7));
         log.silent.push(cairn_proto::store::SilentDatanode { node: 3, since_ns: 1 });
         log.chunks = EventKind::ChunksLacking.into();
         let mut damper = Damper::default();
-        assert!(due_events(&log, (&status(Liveness::Dead, 7), 7), &mut damper, (3, 3)).is_empty());
+        assert!(due_events(&log, &status(Liveness::Dead, 7), || 7, &mut damper, (3, 3)).is_empty());
         assert!(
-            due_events(&log, (&status(Liveness::Unknown, 7), 7), &mut damper, (3, 3)).is_empty(),
+            due_events(&log, &status(Liveness::Unknown, 7), || 7, &mut damper, (3, 3)).is_empty(),
             "a new leader"
         );
-        let back = due_events(&log, (&live, 7), &mut damper, (4, 4));
+        let back = due_events(&log, &live, || 7, &mut damper, (4, 4));
         assert_eq!(kinds(&back), [EventKind::DatanodeLive, EventKind::ChunksWhole]);
         // A repair that was over before anybody looked.
-        let quick = due_events(&EventLog::default(), (&live, 7), &mut Damper::default(), (5, 5));
+        let quick = due_events(&EventLog::default(), &live, || 7, &mut Damper::default(), (5, 5));
         assert_eq!(kinds(&quick), [EventKind::ChunksLacking, EventKind::ChunksWhole]);
     }
 
@@ -314,20 +313,23 @@ mod tests {
         let counted = status(Liveness::Live, 0);
         let mut counting = counted.clone();
         counting.repair.as_mut().unwrap().counting = true;
-        assert_eq!(due_events(&log, (&counting, 7), &mut damper, (1, 1)), []);
-        assert_eq!(due_events(&log, (&counting, 0), &mut damper, (2, 2)), []);
+        let most_lacking = Cell::new(7);
+        let mut due =
+            |status, now_ms| due_events(&log, status, || most_lacking.take(), &mut damper, (now_ms, 1));
+        assert_eq!(due(&counting, 1), []);
+        assert_eq!(due(&counting, 2), []);
 
-        let events = due_events(&log, (&counted, 0), &mut damper, (3, 3));
+        let events = due(&counted, 3);
         assert_eq!(kinds(&events), [EventKind::ChunksLacking, EventKind::ChunksWhole]);
         assert_eq!(events[0].chunks, 7);
-        assert_eq!(due_events(&log, (&counted, 0), &mut damper, (QUIET_MS, 4)), []);
+        assert_eq!(due(&counted, QUIET_MS), []);
     }
 
     #[test]
     fn a_datanode_that_is_stopped_for_maintenance_is_no_event() {
         let mut status = status(Liveness::Dead, 0);
         status.datanodes[0].set_admin(AdminState::Maintenance);
-        assert!(due_events(&EventLog::default(), (&status, 0), &mut Damper::default(), (1, 1)).is_empty());
+        assert!(due_events(&EventLog::default(), &status, || 0, &mut Damper::default(), (1, 1)).is_empty());
     }
 
     #[test]
@@ -338,7 +340,7 @@ mod tests {
             let fs = Some(FsStats { feature_level, ..Default::default() });
             let status = ClusterStatus { namenodes: vec![node.clone()], fs, ..Default::default() };
             let mut damper = Damper::default();
-            let each = |second| due_events(log, (&status, 0), &mut damper, (second * 1000, 1));
+            let each = |second| due_events(log, &status, || 0, &mut damper, (second * 1000, 1));
             kinds(&Vec::from_iter((0..=seconds).flat_map(each)))
         };
         let down = NamenodeInfo { id: 2, voter: true, ..Default::default() };
@@ -361,7 +363,7 @@ mod tests {
         let (mut log, mut damper) = (EventLog::default(), Damper::default());
         let mut due = |log: &EventLog, status: &ClusterStatus, second: u64| {
             let events =
-                due_events(log, (status, 0), &mut damper, (second * 1000, nanoseconds(second * 1000)));
+                due_events(log, status, || 0, &mut damper, (second * 1000, nanoseconds(second * 1000)));
             let seconds = |ns| ns / nanoseconds(1000);
             Vec::from_iter(events.iter().map(|it| (it.kind(), seconds(it.time_ns), seconds(it.lasted_ns))))
         };
@@ -412,7 +414,7 @@ mod tests {
     fn members_directories_and_drained_datanodes_are_compared_with_the_record() {
         use EventKind::*;
         let due = |log: &EventLog, status: &ClusterStatus| {
-            due_events(log, (status, 0), &mut Damper::default(), (1, 1))
+            due_events(log, status, || 0, &mut Damper::default(), (1, 1))
         };
         let mut status = status(Liveness::Live, 0);
         status.namenodes =
