@@ -29,6 +29,7 @@ pub mod rate_limit;
 pub mod redundancy;
 pub mod safe_mode;
 pub mod session_name;
+pub mod settings;
 pub mod snapshot;
 pub mod sort;
 pub mod storage_class;

@@ -146,11 +146,6 @@ pub fn value(meta: &Meta, name: &str) -> Option<u64> {
     }
 }
 
-/// Returns the value that is in force according to a leader's list, whether it was set or configured.
-pub fn in_force(settings: &[SettingInfo], name: &str) -> Option<u64> {
-    settings.iter().find(|setting| setting.name == name).map(|setting| setting.value)
-}
-
 /// Returns the value of [`MIN_REPLICAS`].
 pub fn min_replicas(meta: &Meta) -> u64 {
     value(meta, MIN_REPLICAS).unwrap_or(1)

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
-use cairn_metadata::settings::{DEAD_AFTER_MS, REPAIR_RATE, REPAIR_WAIT_MS, SUSPECT_AFTER_MS, in_force};
+use cairn_metadata::settings::{DEAD_AFTER_MS, REPAIR_RATE, REPAIR_WAIT_MS, SUSPECT_AFTER_MS};
 use cairn_ops::names;
 use cairn_planner::liveness::repair_wait_ms;
 use cairn_proto::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness, SettingInfo};
+use cairn_proto::settings::in_force;
 use cairn_proto::units::span;
 use serde_json::{Value, json};
 

@@ -10,6 +10,7 @@ use cairn_ops::health::Health;
 use cairn_ops::health_code::HealthCode;
 use cairn_ops::summary::Summary;
 use cairn_proto::limits::MIN_REPLICAS_DATANODES;
+use cairn_proto::settings::in_force;
 
 use super::finding::{Findings, Level};
 
@@ -131,9 +132,9 @@ pub fn check_cluster(status: &ClusterStatus, findings: &mut Findings) {
 
 /// Explains what the setting `min_replicas` does in this cluster, if it has the setting.
 pub fn explain_min_replicas(status: &ClusterStatus, settings: &[SettingInfo], findings: &mut Findings) {
-    let Some(minimum) = settings.iter().find(|setting| setting.name == "min_replicas") else { return };
+    let Some(minimum) = in_force(settings, "min_replicas") else { return };
     let members = status.datanodes.iter().filter(|node| node.admin() != AdminState::Decommissioning).count();
-    let effect = match minimum.value {
+    let effect = match minimum {
         _ if members < MIN_REPLICAS_DATANODES => format!(
             "it holds from {MIN_REPLICAS_DATANODES} datanodes on; until then, writes go on with a single replica"
         ),
@@ -145,7 +146,7 @@ pub fn explain_min_replicas(status: &ClusterStatus, settings: &[SettingInfo], fi
              `cairn config set min_replicas 1` lets them go on with a single replica"
         ),
     };
-    findings.fine("cluster", format!("min_replicas is {}: {effect}", minimum.value));
+    findings.fine("cluster", format!("min_replicas is {minimum}: {effect}"));
 }
 
 #[cfg(test)]

@@ -10,10 +10,11 @@ use anyhow::{Context, Result, bail};
 use cairn_cli::output;
 use cairn_engine::Cluster;
 use cairn_engine::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness};
-use cairn_metadata::settings::{DEAD_AFTER_MS, REPAIR_RATE, in_force};
+use cairn_metadata::settings::{DEAD_AFTER_MS, REPAIR_RATE};
 use cairn_ops::health::{counted, repair_obstacle, under_replicated};
 use cairn_ops::repair::RepairState;
 use cairn_ops::summary::Summary;
+use cairn_proto::settings::in_force;
 
 use super::console::Console;
 use super::local::{LocalCluster, alive};

@@ -15,6 +15,7 @@ use cairn_planner::Node;
 use cairn_planner::chunk_health::{ChunkView, OtherPart};
 use cairn_planner::what_if::{Absence, WhatIf, WritePolicy};
 use cairn_proto::coding::Coding;
+use cairn_proto::settings::in_force;
 use cairn_proto::store::Stripe;
 use clap::Args;
 
@@ -122,10 +123,9 @@ fn chunk_view(replica: PlacedReplica) -> ChunkView {
 /// Tries the cluster without these datanodes.
 async fn try_without(client: &Client, status: &ClusterStatus, gone: &BTreeSet<u32>) -> Result<WhatIf> {
     let settings = client.cluster().settings().await?;
-    let min_replicas = settings.iter().find(|setting| setting.name == "min_replicas");
     let policy = WritePolicy {
         replicas: status.fs.as_ref().map_or(1, |stats| stats.default_replication as usize),
-        min_replicas: min_replicas.map_or(1, |setting| setting.value as usize),
+        min_replicas: in_force(&settings, "min_replicas").unwrap_or(1) as usize,
     };
     let nodes = status.datanodes.iter().map(|info| (info.node, node_view(info))).collect();
     let mut trial = WhatIf::new(nodes, gone, Absence::Stop, policy);
