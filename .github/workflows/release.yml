@@ -19,6 +19,7 @@ jobs:
           persist-credentials: false
       - uses: extractions/setup-just@v3
       - uses: azure/setup-helm@v4
+      - run: rustup update stable
       - run: just install-release-tools release
         env:
           TAG: ${{ github.ref_name }}

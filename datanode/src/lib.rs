@@ -45,7 +45,6 @@ pub mod tcp;
 mod tests;
 mod uplink;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -220,7 +219,7 @@ fn wait_for_next_check(stop: &dyn Fn() -> bool) -> bool {
 }
 
 /// Checks at regular intervals whether all disks answer.
-async fn monitor_disks(store: &Store) -> Infallible {
+async fn monitor_disks(store: &Store) -> ! {
     loop {
         next_tick(DISK_CHECK_INTERVAL).await;
         store.check_disks();

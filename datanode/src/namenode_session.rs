@@ -1,6 +1,5 @@
 //! A datanode's session with the leader: a stream that carries reports to the leader and orders back.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -172,7 +171,7 @@ impl<N: LocalNode> LeaderLink<N> {
     }
 
     /// Asks the `leader` for the members now and then: when it has failed, it is too late to learn who follows it.
-    async fn follow_members(&self, mut leader: NamenodeClient<Channel>) -> Infallible {
+    async fn follow_members(&self, mut leader: NamenodeClient<Channel>) -> ! {
         loop {
             tokio::time::sleep(MEMBERS_INTERVAL).await;
             if let Ok(reply) = leader.get_leader(GetLeaderRequest {}).await {

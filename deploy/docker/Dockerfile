@@ -1,6 +1,6 @@
 # docker build -t cairnfs -f deploy/docker/Dockerfile .      (from the root of the repository)
 # build.sh makes the same image without Docker: it takes the place of the first stage.
-FROM rust:1.92-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends busybox fuse3 libgssapi-krb5-2
 WORKDIR /src
 COPY . .

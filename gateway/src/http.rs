@@ -1,6 +1,5 @@
 //! The HTTP port of a gateway, for clients of any kind: its settings for the shared [`server`], and what ends a connection.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -153,7 +152,7 @@ impl<S: HttpService> ConnectionHandler for GatewayPort<S> {
             let busy = Busy::new(state);
             async move {
                 let response = service.respond(request, client).await;
-                Ok::<_, Infallible>(response.map(|body| guarded(body, busy)))
+                Ok::<_, !>(response.map(|body| guarded(body, busy)))
             }
         });
 

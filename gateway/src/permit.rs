@@ -1,6 +1,5 @@
 //! Ends transfers whose user is revoked while they are under way. One that writes a log can last for days.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::Shutdown;
 use std::sync::Arc;
@@ -36,7 +35,7 @@ impl Permit {
 
     /// Returns a future that shuts the socket down once the condition fails. The request then ends as if its client had
     /// gone, so an incomplete upload is not taken for a whole one.
-    pub fn enforce(&self, stream: &TcpStream) -> io::Result<impl Future<Output = Infallible> + Send + use<>> {
+    pub fn enforce(&self, stream: &TcpStream) -> io::Result<impl Future<Output = !> + Send + use<>> {
         let (permit, socket, client) =
             (self.clone(), SockRef::from(stream).try_clone()?, stream.peer_addr()?);
         Ok(async move {

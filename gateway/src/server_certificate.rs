@@ -6,13 +6,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cairn_host::tls::default_provider;
 use cairn_host::tls::files::{CERTIFICATE, KEY};
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use cairn_host::tls::pem_text::{private_key, without_bom};
 use cairn_host::tls::reloaded::Reloaded;
 use cairn_proto::{Error, ErrorCode, Result};
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use tokio::net::TcpStream;
@@ -67,7 +67,7 @@ fn read(dir: &Path) -> Result<ServerConfig> {
     }
     let text = fs::read(&key_path).map_err(|error| failed(&key_path, &error))?;
     let key = private_key(&text).map_err(|why| failed(&key_path, &why))?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|error| failed(&certificate_path, &error))?.with_no_client_auth();
     let mut config =
@@ -99,7 +99,7 @@ mod tests {
     async fn is_accepted(server: &ServerCertificate, trusted: CertificateDer<'static>) -> bool {
         let mut roots = RootCertStore::empty();
         roots.add(trusted).unwrap();
-        let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let client = ClientConfig::builder_with_provider(Arc::new(default_provider()));
         let client = client.with_safe_default_protocol_versions().unwrap();
         let client = client.with_root_certificates(roots).with_no_client_auth();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

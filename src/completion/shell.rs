@@ -119,7 +119,7 @@ fn unquoted(word: &[u8]) -> Vec<u8> {
 /// Puts a backslash before each byte that bash would interpret.
 fn escaped(word: &[u8]) -> Vec<u8> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || !byte.is_ascii() || PLAIN.contains(&byte);
-    word.iter().flat_map(|&byte| [Some(b'\\').filter(|_| !is_plain(byte)), Some(byte)]).flatten().collect()
+    word.iter().flat_map(|&byte| [(!is_plain(byte)).then_some(b'\\'), Some(byte)]).flatten().collect()
 }
 
 #[cfg(test)]

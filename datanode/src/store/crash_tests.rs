@@ -14,7 +14,7 @@ use cairn_proto::checksum::BlockCrc;
 use cairn_proto::data::Append;
 use cairn_simulated_disk::{DiskSession, Operation, SimulatedDisk};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::tests::copy_in;
 use super::*;

@@ -182,7 +182,7 @@ fn read_slots(file: &dyn DiskFile, salt: u32, end: u32) -> io::Result<(Vec<Entry
     for at in (0..offset(end)).step_by(READ_BYTES as usize) {
         buffer.resize((offset(end) - at).min(READ_BYTES) as usize, 0);
         file.read_exact_at(&mut buffer, at)?;
-        for (bytes, slot) in buffer.chunks_exact(SLOT).zip((at / SLOT as u64) as u32..) {
+        for (bytes, slot) in buffer.as_chunks::<SLOT>().0.iter().zip((at / SLOT as u64) as u32..) {
             match decode(salt, bytes) {
                 Some((chunk, seal)) => entries.push((chunk, slot, seal)),
                 None => free.push(slot),

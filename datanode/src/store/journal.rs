@@ -48,8 +48,8 @@ pub(super) fn decode(log: &[u8], chunk: u64) -> Option<(Entry, usize)> {
     }
     let length = u32_at(head, 0) as usize;
     let slots = length.div_ceil(CARRIED);
-    let body = rest.get(..slots * RECORD)?.chunks_exact(RECORD);
-    let parts: Vec<_> = body.flat_map(|slot| [&slot[..4], &slot[8..]]).collect();
+    let (body, _) = rest.get(..slots * RECORD)?.as_chunks::<RECORD>();
+    let parts: Vec<_> = body.iter().flat_map(|slot| [&slot[..4], &slot[8..]]).collect();
     let mut message = parts.concat();
     message.truncate(length);
     let (offset, bytes) = message.split_first_chunk().filter(|_| crc32c(&message) == u32_at(head, 8))?;

@@ -189,12 +189,12 @@ impl Replica {
         let mut bytes = vec![0; (last - first + 1) as usize * RECORD];
         let at = (HEADER + SEAL) as u64 + first * RECORD as u64;
         sums.read_exact_at(&mut bytes, at).map_err(|error| self.read_error(Some(ReadError::Io(error))))?;
-        let record = |(block, bytes): (u64, &[u8])| {
-            let record = Record::decode(bytes.try_into().ok()?, self.chunk())?;
+        let record = |(block, bytes): (u64, &[u8; RECORD])| {
+            let record = Record::decode(bytes, self.chunk())?;
             let wanted = (length - block * BLOCK).min(BLOCK);
             (u64::from(record.block) == block && u64::from(record.length) == wanted).then_some(record.crc)
         };
-        Ok((first..).zip(bytes.chunks_exact(RECORD)).map(record).collect())
+        Ok((first..).zip(bytes.as_chunks().0).map(record).collect())
     }
 
     /// Whether the replica holds `data` at `offset`, with these checksums of an append.

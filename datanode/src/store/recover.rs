@@ -277,8 +277,8 @@ fn seal_by_records(sums: &dyn DiskFile, size: u64, chunk: u64) -> Option<Seal> {
     }
     let mut bytes = vec![0; size.checked_sub(start)? as usize];
     sums.read_exact_at(&mut bytes, start).ok()?;
-    let ends = (0u64..).zip(bytes.chunks_exact(RECORD)).filter_map(|(place, slot)| {
-        let record = Record::decode(slot.try_into().ok()?, chunk)?;
+    let ends = (0u64..).zip(bytes.as_chunks().0).filter_map(|(place, slot)| {
+        let record = Record::decode(slot, chunk)?;
         (u64::from(record.block) == place).then_some(place * BLOCK + u64::from(record.length))
     });
     ends.max().map(|length| Seal { length, blake3: [0; 32] })

@@ -97,10 +97,9 @@ impl Replica {
             return Err(self.corrupt("its seal does not hold"));
         }
         let mut crcs = Vec::with_capacity(blocks);
-        for (block, slot) in (0u64..).zip(bytes[HEADER + SEAL..].chunks_exact(RECORD)) {
+        for (block, slot) in (0u64..).zip(bytes[HEADER + SEAL..].as_chunks().0) {
             let length = (seal.length - block * BLOCK).min(BLOCK);
-            let record = slot.try_into().ok().and_then(|slot| Record::decode(slot, chunk));
-            match record
+            match Record::decode(slot, chunk)
                 .filter(|record| (u64::from(record.block), u64::from(record.length)) == (block, length))
             {
                 Some(record) => crcs.push(record.crc),

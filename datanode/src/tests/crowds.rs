@@ -61,7 +61,7 @@ impl Platform for Machine {
     }
 
     fn delay_disk(&self) {
-        if self.to_hang.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if self.to_hang.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
             drop(self.disk.read());
         }
     }

@@ -31,8 +31,8 @@ impl Md5OfCrcs {
             let whole = std::mem::take(&mut self.rest);
             self.add(&whole);
         }
-        let (whole, rest) = data.split_at(data.len() / CHUNK_BYTES * CHUNK_BYTES);
-        whole.chunks_exact(CHUNK_BYTES).for_each(|chunk| self.add(chunk));
+        let (whole, rest) = data.as_chunks::<CHUNK_BYTES>();
+        whole.iter().for_each(|chunk| self.add(chunk));
         self.rest.extend_from_slice(rest);
     }
 

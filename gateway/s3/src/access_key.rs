@@ -12,7 +12,7 @@ use cairn_gateway::config::s3::is_id;
 use cairn_proto::credentials::{S3_SECRET, access_key_creation, access_key_file};
 use cairn_proto::fs::FileKind;
 use cairn_proto::{ErrorCode, Result};
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use crate::key_limits::KeyLimits;

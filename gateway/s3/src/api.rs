@@ -6,15 +6,15 @@ use std::sync::atomic::Ordering;
 use async_trait::async_trait;
 use cairn_engine::for_user;
 use s3s::dto::*;
-use s3s::{S3, S3Request, S3Response, S3Result};
+use s3s::{S3, S3Request, S3Response, S3Result, xml};
 
 use crate::call::Call;
 use crate::directories::prune;
 use crate::error::needs_key;
 use crate::gateway::Gateway;
 use crate::{
-    bucket_policy, bucket_settings, buckets, canned, copy, cors, delete, expiry, fixed_settings, listing,
-    multipart, put, read, tags,
+    bucket_policy, bucket_settings, buckets, canned, copy, cors, delete, document, expiry, fixed_settings,
+    listing, multipart, put, read, tags,
 };
 
 /// The operations of a gateway. `understood` has refused the others, and what these do not understand.
@@ -26,8 +26,28 @@ fn call_of<I>(request: &S3Request<I>) -> S3Result<Arc<Call>> {
     Ok(request.extensions.get::<Arc<Call>>().cloned().ok_or_else(needs_key)?)
 }
 
+/// Returns the response with a document that repeats texts of clients.
+fn carried<O: xml::Serialize + Default>(output: O) -> S3Result<S3Response<O>> {
+    Ok(document::carry(&output)?)
+}
+
+/// As [`carried`], and with the parts of the output that become headers.
+fn carried_upload(output: CreateMultipartUploadOutput) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
+    let response = document::carry(&output)?;
+    Ok(S3Response { output: CreateMultipartUploadOutput { key: None, ..output }, ..response })
+}
+
+macro_rules! respond {
+    ($output:expr) => {
+        Ok(S3Response::new($output))
+    };
+    ($output:expr, $respond:ident) => {
+        $respond($output)
+    };
+}
+
 macro_rules! operations {
-    ($($name:ident($input:ident) -> $output:ident = $function:path;)*) => {
+    ($($name:ident($input:ident) -> $output:ident = $function:path $(=> $respond:ident)?;)*) => {
         #[async_trait]
         impl S3 for Api {
             $(
@@ -36,7 +56,7 @@ macro_rules! operations {
                     let uid = call.caller.cred.uid;
                     let output = for_user(uid, $function(&call, request.input)).await;
                     for_user(uid, clean_up(&call, output.is_err())).await;
-                    Ok(S3Response::new(output?))
+                    respond!(output? $(, $respond)?)
                 }
             )*
 
@@ -55,7 +75,7 @@ macro_rules! operations {
 }
 
 operations! {
-    list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list;
+    list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list => carried;
     create_bucket(CreateBucketInput) -> CreateBucketOutput = buckets::create;
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = buckets::delete;
     head_bucket(HeadBucketInput) -> HeadBucketOutput = buckets::head;
@@ -72,16 +92,16 @@ operations! {
     get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = bucket_settings::turned_off;
     get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
         -> GetBucketNotificationConfigurationOutput = bucket_settings::turned_off;
-    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = cors::get;
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = cors::get => carried;
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = cors::put;
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput = bucket_settings::delete::<CORSConfiguration, _, _>;
     get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput)
-        -> GetBucketLifecycleConfigurationOutput = expiry::get;
+        -> GetBucketLifecycleConfigurationOutput = expiry::get => carried;
     put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput)
         -> PutBucketLifecycleConfigurationOutput = expiry::put;
     delete_bucket_lifecycle(DeleteBucketLifecycleInput)
         -> DeleteBucketLifecycleOutput = bucket_settings::delete::<BucketLifecycleConfiguration, _, _>;
-    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = tags::get_of_bucket;
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = tags::get_of_bucket => carried;
     put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = tags::put_on_bucket;
     delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = bucket_settings::delete::<Tagging, _, _>;
     get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = bucket_policy::get;
@@ -103,24 +123,24 @@ operations! {
     put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = canned::put_on_bucket;
     get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = canned::get_of_object;
     put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = canned::put_on_object;
-    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = listing::list_versions;
-    list_objects(ListObjectsInput) -> ListObjectsOutput = listing::list;
-    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = listing::list_v2;
+    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = listing::list_versions => carried;
+    list_objects(ListObjectsInput) -> ListObjectsOutput = listing::list => carried;
+    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = listing::list_v2 => carried;
     get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = read::attributes;
     put_object(PutObjectInput) -> PutObjectOutput = put::put;
     copy_object(CopyObjectInput) -> CopyObjectOutput = copy::copy;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput = delete::delete;
-    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = delete::delete_many;
-    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags::get;
+    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = delete::delete_many => carried;
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags::get => carried;
     put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = tags::put;
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = tags::delete;
-    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = multipart::create;
+    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = multipart::create => carried_upload;
     upload_part(UploadPartInput) -> UploadPartOutput = multipart::parts::upload;
     upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = multipart::parts::copy;
-    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = multipart::complete::complete;
+    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = multipart::complete::complete => carried;
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = multipart::abort;
-    list_parts(ListPartsInput) -> ListPartsOutput = multipart::list::parts;
-    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = multipart::list::uploads;
+    list_parts(ListPartsInput) -> ListPartsOutput = multipart::list::parts => carried;
+    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = multipart::list::uploads => carried;
 }
 
 /// Removes the content that has got no key, and the directories of a key that has got no object. Content that stays is

@@ -140,8 +140,9 @@ impl S3Access for Api {
         let (gateway, path) = (&self.0, context.s3_path());
         let bucket = &path.get_bucket_name().unwrap_or_default().to_owned();
         let key = path.get_object_key().unwrap_or_default().to_owned();
-        let operation = gateway.metrics.operations.named(context.s3_op().name()).name;
         let parameters = query::parameters(context.uri().query().unwrap_or_default());
+        let operation = understood::operation(context.s3_op().name(), &parameters)?;
+        let operation = gateway.metrics.operations.named(operation).name;
         let extensions = context.extensions_mut();
         if let Some(request) = extensions.get::<RequestOperation>() {
             _ = request.set(operation);

@@ -61,7 +61,7 @@ impl BodyBlocks<'_> {
     }
 }
 
-/// Returns the error for a body that ended with one. The library has no types for its causes.
+/// Returns the error for a body that ended with one. Its cause may lie below several streams, whose texts repeat it.
 pub fn broken_off(error: &(dyn std::error::Error + Send + Sync)) -> Error {
     let cause = error.to_string();
     if cause.contains("Sha256Mismatch") {
@@ -91,6 +91,9 @@ pub fn broken_off(error: &(dyn std::error::Error + Send + Sync)) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use s3s::stream::aws_chunked_stream::AwsChunkedStreamError;
+    use s3s::stream::upload_stream::UploadStreamError;
+
     use super::*;
 
     #[tokio::test]
@@ -113,5 +116,27 @@ mod tests {
         assert_eq!(code("AwsChunkedStreamError: SignatureMismatch"), "SignatureDoesNotMatch");
         assert_eq!(code("AwsChunkedStreamError: FormatError"), "InvalidRequest");
         assert_eq!(code("connection closed before message completed"), "IncompleteBody");
+    }
+
+    #[test]
+    fn the_errors_of_the_library_have_the_texts_that_are_matched() {
+        assert_eq!(broken_off(&UploadStreamError::Sha256Mismatch).code(), "XAmzContentSHA256Mismatch");
+        assert_eq!(broken_off(&UploadStreamError::Incomplete).code(), "IncompleteBody");
+        assert_eq!(
+            broken_off(&s3s::BodySizeLimitExceeded { size: 2, limit: 1 }).code(),
+            "MaxMessageLengthExceeded"
+        );
+        for (error, code) in [
+            (AwsChunkedStreamError::SignatureMismatch, "SignatureDoesNotMatch"),
+            (AwsChunkedStreamError::FormatError, "InvalidRequest"),
+            (AwsChunkedStreamError::ChunkDataTooLarge(2, 1), "InvalidRequest"),
+            (AwsChunkedStreamError::TrailersTooLarge(2, 1), "InvalidRequest"),
+            (AwsChunkedStreamError::TooManyTrailerHeaders(2, 1), "InvalidRequest"),
+            (AwsChunkedStreamError::Incomplete, "IncompleteBody"),
+            (AwsChunkedStreamError::LengthMismatch, "IncompleteBody"),
+            (AwsChunkedStreamError::Underlying("SlowDown".into()), "SlowDown"),
+        ] {
+            assert_eq!(broken_off(&error).code(), code, "{error}");
+        }
     }
 }

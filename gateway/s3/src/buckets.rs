@@ -73,7 +73,7 @@ pub async fn create(call: &Call, input: CreateBucketInput) -> Result<CreateBucke
         }
         created => created?,
     }
-    Ok(CreateBucketOutput { location: Some(format!("/{name}")) })
+    Ok(CreateBucketOutput { location: Some(format!("/{name}")), bucket_arn: None })
 }
 
 fn exists(is_own: bool) -> Error {

@@ -143,7 +143,7 @@ pub async fn delete_many(call: &Call, input: DeleteObjectsInput) -> Result<Delet
             }
         }
     }
-    let deleted = Some(deleted).filter(|_| !delete.quiet.unwrap_or(false));
+    let deleted = (!delete.quiet.unwrap_or(false)).then_some(deleted);
     let errors = Some(errors).filter(|errors| !errors.is_empty());
     Ok(DeleteObjectsOutput { deleted, errors, ..DeleteObjectsOutput::default() })
 }

@@ -1,7 +1,34 @@
 //! What the protocol library leaves undone in the documents of responses.
 
+use bytes::Bytes;
 use http::{Response, header};
-use s3s::Body;
+use s3s::{Body, S3Response, xml};
+
+use crate::error::{Result, s3_error};
+
+/// A document on its way past the library.
+#[derive(Clone)]
+struct Carried(Bytes);
+
+/// Returns a response that carries the document of an output past the library, which fails on control characters in keys,
+/// tags and rules. The library gets an empty output in its place.
+pub fn carry<O: xml::Serialize + Default>(output: &O) -> Result<S3Response<O>> {
+    let mut text = Vec::new();
+    let mut serializer = xml::Serializer::new(&mut text);
+    let written = serializer.decl().and_then(|()| output.serialize(&mut serializer));
+    written.map_err(|error| s3_error!(error, InternalError))?;
+    let mut response = S3Response::new(O::default());
+    response.extensions.insert(Carried(text.into()));
+    Ok(response)
+}
+
+/// Makes the document that a response carries its body.
+pub fn restore(mut response: Response<Body>) -> Response<Body> {
+    if let Some(Carried(text)) = response.extensions_mut().remove() {
+        *response.body_mut() = text.into();
+    }
+    response
+}
 
 /// Gives an error the id of its request, and makes the characters of a document survive a parser.
 pub fn finish(response: &mut Response<Body>, operation: &str, request: &str) {
@@ -13,14 +40,8 @@ pub fn finish(response: &mut Response<Body>, operation: &str, request: &str) {
     }
     let Some(bytes) = response.body().bytes() else { return };
     let Ok(text) = std::str::from_utf8(&bytes) else { return };
-    let changed = match text.strip_suffix("</Error>") {
-        Some(start) if is_error => Some(format!("{start}<RequestId>{request}</RequestId></Error>")),
-        // Only there, an entity tag has no quotes.
-        _ if operation == "GetObjectAttributes" => {
-            Some(text.replace("&quot;", "").replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>"))
-        }
-        _ => None,
-    };
+    let start = text.strip_suffix("</Error>").filter(|_| is_error);
+    let changed = start.map(|start| format!("{start}<RequestId>{request}</RequestId></Error>"));
     let is_listing = operation.starts_with("List") && !is_error;
     if let Some(text) = with_references(changed.as_deref().unwrap_or(text), is_listing).or(changed) {
         response.headers_mut().remove(header::CONTENT_LENGTH);

@@ -30,8 +30,13 @@ impl Error {
 }
 
 impl From<Error> for S3Error {
-    fn from(error: Error) -> S3Error {
-        error.0
+    fn from(Error(mut error): Error) -> S3Error {
+        // A message may repeat a key, and the library writes no error with one of these characters.
+        let is_refused = |letter| letter < ' ' && !matches!(letter, '\t' | '\n' | '\r');
+        if let Some(message) = error.message().filter(|message| message.contains(is_refused)) {
+            error.set_message(message.replace(is_refused, "\u{fffd}"));
+        }
+        error
     }
 }
 
@@ -141,5 +146,12 @@ mod tests {
         assert_eq!(shown(ErrorCode::QuotaExceeded), ("QuotaExceeded".into(), 403));
         assert_eq!(shown(ErrorCode::NoSpace), ("InsufficientStorage".into(), 507));
         assert_eq!(shown(ErrorCode::Corrupt), ("InternalError".into(), 500));
+    }
+
+    #[test]
+    fn an_error_about_a_key_with_a_control_character_keeps_its_status() {
+        let response = S3Error::from(s3_error!(AccessDenied, "a\x01b")).to_http_response().unwrap();
+        assert_eq!(response.status(), 403);
+        assert!(String::from_utf8_lossy(&response.body().bytes().unwrap()).contains("a\u{fffd}b"));
     }
 }

@@ -24,6 +24,7 @@ mod key_cache;
 pub mod key_limits;
 mod key_path;
 mod ledger;
+mod library;
 mod memory;
 mod metrics;
 mod object_record;

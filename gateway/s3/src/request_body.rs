@@ -1,8 +1,8 @@
 //! The body of a request on its way to the part that knows the protocol.
 //!
 //! Clients sign the parts of a body, called chunks, one by one (`aws-chunked`), and a chunk has to be in memory to be
-//! verified. So its size is limited here, and a large one without a signature is split. A body that nobody wants is read
-//! to its end, because a client that sends it may not read the response before.
+//! verified. So its size is limited here. A large one without a signature is split, because the library reads only 32 bits
+//! of a size. A body that nobody wants is read to its end, because a client that sends it may not read the response before.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,7 +16,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use crate::memory::Reservation;
 
 /// Maximum size of a signed chunk, in bytes. SDKs send up to 1 MiB.
-const MAX_CHUNK: u64 = 16 << 20;
+pub const MAX_CHUNK: u64 = 16 << 20;
 /// Size up to which the reservation of a request covers its chunks, in bytes.
 const USUAL_CHUNK: u64 = 1 << 20;
 /// Maximum length of the line before a chunk, in bytes.

@@ -12,23 +12,22 @@ use cairn_host::trace::{self, RequestId};
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body as _, Incoming};
-use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::host::{S3Host, VirtualHost};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::validation::NameValidation;
-use s3s::{Body, S3Result, StdError};
+use s3s::{Body, S3Error, S3Result, StdError};
 use tokio::net::TcpListener;
 
 use crate::api::Api;
 use crate::error::{Result, bail, s3_error};
-use crate::gateway::Gateway;
+use crate::gateway::{Gateway, now_ns};
 use crate::key_path::is_bucket_name;
 use crate::metrics::RequestOperation;
 use crate::region::RegionalSignature;
 use crate::request_body::RequestBody;
 use crate::resource::{locate, split_host};
-use crate::verified::{self, MAX_DOCUMENT, Verified};
-use crate::{cors, document, encryption, form, signature};
+use crate::verified::Verified;
+use crate::{cors, document, encryption, form, library, query, signature};
 
 struct Server {
     gateway: Arc<Gateway>,
@@ -47,9 +46,7 @@ pub async fn serve(listener: TcpListener, https: Option<ServerCertificate>, gate
     let api = Api(Arc::clone(&gateway));
     let builder = || {
         let mut builder = S3ServiceBuilder::new(api.clone());
-        let mut config = S3Config::default();
-        config.xml_max_body_size = MAX_DOCUMENT;
-        builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+        builder.set_config(library::settings());
         builder.set_auth(api.clone());
         builder.set_access(api.clone());
         builder.set_validation(api.clone());
@@ -156,12 +153,16 @@ impl Server {
             let (_, secret) = self.gateway.key(&signature.access_key).await?;
             signature.translate(&mut head, secret.expose())?;
         }
-        verified::call(&self.signatures, Request::from_parts(head, body)).await
+        signature::order_signed_headers(&mut head.headers)?;
+        let parameters = query::parameters(head.uri.query().unwrap_or_default());
+        let fault = signature::check(&head.headers, &parameters, now_ns() / 1_000_000_000).err();
+        let response = library::call(&self.signatures, Request::from_parts(head, body)).await?;
+        library::with_own_refusals(response, fault)
     }
 }
 
 fn or_error(answered: Result<Response<Body>>) -> Response<Body> {
-    answered.or_else(|error| error.0.to_http_response()).unwrap_or_else(|error| {
+    answered.or_else(|error| S3Error::from(error).to_http_response()).unwrap_or_else(|error| {
         tracing::error!(%error, "no response for an S3 request");
         let mut response = Response::new(Body::empty());
         *response.status_mut() = http::StatusCode::INTERNAL_SERVER_ERROR;

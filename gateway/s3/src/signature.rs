@@ -19,9 +19,11 @@ use crate::query;
 /// Maximum lifetime of a presigned URL, in seconds, as in AWS.
 const MAX_LIFETIME_S: i64 = 7 * 86_400;
 /// Time by which the signer's clock may be ahead, in seconds, as for all signatures.
-const MAX_SKEW_S: i64 = 900;
+pub const MAX_SKEW_S: i64 = 900;
 /// The hash of the body. It is a part of each signature in a header anyway, and with a URL it only has the body verified.
 pub const CONTENT_HASH: &str = "x-amz-content-sha256";
+/// That hash of no bytes.
+const EMPTY_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 /// The parameters that a signature of version 2 covers in the operations of the gateway, in its order.
 const COVERED_BY_VERSION_2: &str = "acl cors delete lifecycle location partNumber response-cache-control \
     response-content-disposition response-content-encoding response-content-language response-content-type response-expires \
@@ -34,7 +36,7 @@ const STANDARD_HEADERS: [&str; 2] = ["content-md5", "content-type"];
 /// Rejects a request with a valid signature unless that covers all that decides what the request does. `now_s`: seconds
 /// since 1970.
 pub fn check(headers: &HeaderMap, parameters: &[(String, String)], now_s: i64) -> Result<()> {
-    // The library leaves a value that is no text out of the signature.
+    // A signature is made of text, so it cannot cover other bytes.
     let mut own = headers.iter().filter(|(name, _)| name.as_str().starts_with("x-amz-"));
     if let Some((name, _)) = own.find(|(_, value)| std::str::from_utf8(value.as_bytes()).is_err()) {
         bail!(InvalidArgument, "The header {name} is not UTF-8.");
@@ -48,10 +50,14 @@ pub fn check(headers: &HeaderMap, parameters: &[(String, String)], now_s: i64) -
             let Some(signed) = value.to_str().ok().and_then(signed_headers) else {
                 bail!(InvalidRequest, "Signature version 2 is not supported. Please use AWS4-HMAC-SHA256.");
             };
-            check_headers(headers, signed)
+            check_headers(headers, signed)?;
+            check_content_hash(headers)
         }
         (None, Some(_), None) if seconds("X-Amz-Expires") > MAX_LIFETIME_S => Err(lasts_too_long()),
-        (None, Some(_), None) => check_headers(headers, find("X-Amz-SignedHeaders").unwrap_or_default()),
+        (None, Some(_), None) => {
+            check_headers(headers, find("X-Amz-SignedHeaders").unwrap_or_default())?;
+            check_content_hash(headers)
+        }
         (None, None, Some(_)) if seconds("Expires") > now_s + MAX_LIFETIME_S + MAX_SKEW_S => {
             Err(lasts_too_long())
         }
@@ -88,8 +94,40 @@ fn signed_headers(authorization: &str) -> Option<&str> {
     signed.trim_start().strip_prefix("SignedHeaders=")
 }
 
+/// Sorts the list of headers in an `Authorization`, and removes those that the request lacks. A signature is that of the
+/// canonical list, however the client has written it, and the library takes the list as it stands.
+pub fn order_signed_headers(headers: &mut HeaderMap) -> Result<()> {
+    let Some(authorization) = header_text(headers, "authorization") else { return Ok(()) };
+    let Some(signed) = signed_headers(&authorization) else { return Ok(()) };
+    // The host may be a part of the target instead.
+    let is_sent =
+        |name: &&str| *name == "host" || !name.contains(char::is_uppercase) && headers.contains_key(*name);
+    let mut names: Vec<&str> = signed.split(';').filter(is_sent).collect();
+    names.sort_unstable();
+    let [sent, ordered] = [signed, &names.join(";")].map(|list| format!("SignedHeaders={list},"));
+    if sent == ordered {
+        return Ok(());
+    }
+    set_header(headers, "authorization", &authorization.replacen(&sent, &ordered, 1))
+}
+
+/// Rejects two uses of the hash of a body that the library lets pass: in Base64, and without the length of an empty body.
+fn check_content_hash(headers: &HeaderMap) -> Result<()> {
+    let Some(hash) = headers.get(CONTENT_HASH) else { return Ok(()) };
+    if hash.as_bytes().ends_with(b"=") {
+        bail!(SignatureDoesNotMatch, "The header {CONTENT_HASH} has to be hexadecimal.");
+    }
+    if hash == EMPTY_HASH
+        && headers.contains_key(header::TRANSFER_ENCODING)
+        && !headers.contains_key(header::CONTENT_LENGTH)
+    {
+        bail!(MissingContentLength, "A body with a hash needs the header content-length.");
+    }
+    Ok(())
+}
+
 fn check_headers(headers: &HeaderMap, signed: &str) -> Result<()> {
-    // Compared exactly: the library passes over a name with capitals or blanks, so anybody could add one to the list.
+    // Compared exactly: a name with capitals or blanks is not canonical, and must not pass for a signed one.
     let is_signed = |name: &str| signed.split(';').any(|other| other == name);
     let own = headers.keys().map(|name| name.as_str()).filter(|name| name.starts_with("x-amz-"));
     // The host may name the bucket.
@@ -275,5 +313,26 @@ mod tests {
             assert_eq!(with(more, &[]), DENIED, "{more}");
         }
         assert_eq!(with("", &twice[..]), DENIED);
+    }
+
+    #[test]
+    fn the_list_of_signed_headers_becomes_canonical() {
+        let with = |list: &str| format!("AWS4-HMAC-SHA256 Credential=A, SignedHeaders={list}, Signature=0");
+        let mut headers = HeaderMap::new();
+        for name in ["range", "x-amz-date", "x-amz-acl"] {
+            set_header(&mut headers, name, "1").unwrap();
+        }
+        set_header(&mut headers, "authorization", &with("x-amz-date;expect;X-Amz-Acl;range;host")).unwrap();
+        order_signed_headers(&mut headers).unwrap();
+        assert_eq!(headers["authorization"], with("host;range;x-amz-date"));
+    }
+
+    #[test]
+    fn the_hash_of_a_body_is_hexadecimal_and_comes_with_a_length() {
+        let (url, empty) = (url(60, "host"), (CONTENT_HASH, EMPTY_HASH.as_bytes()));
+        let base64 = BASE64.encode([7; 32]);
+        assert_eq!(code(&url, &[empty]), "ok");
+        assert_eq!(code(&url, &[empty, ("transfer-encoding", b"chunked")]), "MissingContentLength");
+        assert_eq!(code(&url, &[(CONTENT_HASH, base64.as_bytes())]), "SignatureDoesNotMatch");
     }
 }

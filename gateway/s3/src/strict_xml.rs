@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use quick_xml::Reader;
-use quick_xml::escape::{escape, partial_escape, resolve_xml_entity};
+use quick_xml::escape::{EscapeError, ParseCharRefError, escape, partial_escape, resolve_xml_entity};
 use quick_xml::events::attributes::Attribute;
 use quick_xml::events::{BytesRef, BytesStart, Event};
 
@@ -75,15 +75,15 @@ pub fn normalized(body: Bytes) -> Result<Bytes> {
     let (mut reader, mut document) = (Reader::from_reader(&body[..]), Document::default());
     reader.config_mut().expand_empty_elements = true;
     loop {
-        match reader.read_event().map_err(malformed)? {
+        match reader.read_event().map_err(unreadable)? {
             Event::Start(element) | Event::Empty(element) => document.start(&element)?,
             Event::End(_) => document.end()?,
-            Event::Text(text) => document.text += &text.decode().map_err(malformed)?,
-            Event::CData(text) => document.text += &text.decode().map_err(malformed)?,
+            Event::Text(text) => document.text += &text,
+            Event::CData(text) => document.text += &text,
             Event::GeneralRef(reference) => document.text += &resolved(&reference)?,
             Event::Decl(declaration) => {
                 let encoding = declaration.encoding().transpose().map_err(malformed)?;
-                let is_utf8 = |name: &[u8]| matches!(&name.to_ascii_lowercase()[..], b"utf-8" | b"utf8");
+                let is_utf8 = |name: &str| matches!(&*name.to_ascii_lowercase(), "utf-8" | "utf8");
                 if encoding.is_some_and(|name| !is_utf8(&name)) && !body.is_ascii() {
                     return Err(malformed("its encoding is not UTF-8"));
                 }
@@ -100,7 +100,7 @@ fn has_known_root(body: &[u8]) -> bool {
     let mut reader = Reader::from_reader(body);
     loop {
         match reader.read_event() {
-            Ok(Event::Start(root) | Event::Empty(root)) => return children(&name_of(&root)).is_some(),
+            Ok(Event::Start(root) | Event::Empty(root)) => return children(root.name().as_ref()).is_some(),
             Ok(Event::Eof) | Err(_) => return false,
             Ok(_) => {}
         }
@@ -119,7 +119,7 @@ struct Document {
 
 impl Document {
     fn start(&mut self, element: &BytesStart<'_>) -> Result<()> {
-        let name = name_of(element);
+        let name = element.name().as_ref().to_owned();
         self.skip_space()?;
         match self.open.last() {
             None if !self.output.is_empty() => return Err(malformed("it has a second root element")),
@@ -137,10 +137,10 @@ impl Document {
         // The search for duplicates takes quadratic time.
         for attribute in element.attributes().with_checks(false) {
             let Attribute { key, value } = attribute.map_err(malformed)?;
-            if name == "Grantee" && key.as_ref() == b"xsi:type" && !std::mem::replace(&mut has_type, true) {
-                self.output.extend([" xsi:type='", &*escape(String::from_utf8_lossy(&value)), "'"]);
-            } else if key.as_namespace_binding().is_none() && key.as_ref() != b"xsi:schemaLocation" {
-                let key = String::from_utf8_lossy(key.as_ref());
+            if name == "Grantee" && key.as_ref() == "xsi:type" && !std::mem::replace(&mut has_type, true) {
+                self.output.extend([" xsi:type='", &*escape(value), "'"]);
+            } else if key.as_namespace_binding().is_none() && key.as_ref() != "xsi:schemaLocation" {
+                let key = key.as_ref();
                 return Err(malformed(format!("{name:.64} cannot have the attribute {key:.64}")));
             }
         }
@@ -155,6 +155,9 @@ impl Document {
             self.skip_space()?;
         }
         let name = self.open.pop().ok_or_else(|| malformed("an end tag has no start"))?;
+        if name == "ETag" {
+            make_printable(&mut self.text);
+        }
         let mut text = self.text.as_str();
         if INTEGERS.contains(&name.as_str()) {
             text = text.trim_matches(SPACE);
@@ -185,17 +188,37 @@ impl Document {
     }
 }
 
-fn name_of(element: &BytesStart<'_>) -> String {
-    String::from_utf8_lossy(element.name().as_ref()).into_owned()
+/// Replaces what is not printable ASCII in an entity tag, unless it is all in quotes. The library would refuse the whole
+/// document, although a tag on a line of its own may match, and any other is only a wrong tag.
+fn make_printable(tag: &mut String) {
+    if tag.ends_with('"') && (tag.starts_with('"') || tag.starts_with("W/\"")) {
+        return;
+    }
+    let printable = |letter: char| match letter {
+        '!'..='~' => letter,
+        _ if letter.is_whitespace() => ' ',
+        _ => '?',
+    };
+    *tag = tag.chars().map(printable).collect();
 }
 
 fn resolved(reference: &BytesRef<'_>) -> Result<String> {
-    if let Some(letter) = reference.resolve_char_ref().map_err(malformed)? {
-        return Ok(letter.into());
-    }
-    let name = reference.decode().map_err(malformed)?;
-    let text = resolve_xml_entity(&name).map(String::from);
+    let letter = match reference.resolve_char_ref() {
+        // These are not XML, but listings spell keys with them, and clients send those back.
+        Err(quick_xml::Error::Escape(EscapeError::InvalidCharRef(ParseCharRefError::IllegalCharacter(
+            code @ (0xfffe | 0xffff),
+        )))) => char::from_u32(code),
+        letter => letter.map_err(unreadable)?,
+    };
+    let name: &str = reference;
+    let text = letter.map(String::from).or_else(|| resolve_xml_entity(name).map(String::from));
     text.ok_or_else(|| malformed(format!("the entity {name:.64} is not defined")))
+}
+
+/// The reader's error names only a kind of mistake; its sources have the details.
+fn unreadable(error: quick_xml::Error) -> Error {
+    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |cause| cause.source());
+    malformed(causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
 }
 
 fn malformed(cause: impl Display) -> Error {
@@ -228,6 +251,7 @@ mod tests {
             ("&amp;lt;&quot;&#13;&#x1F600;", "&lt;\"\r\u{1f600}"),
             (" ä\r\n", " ä\r\n"),
             (" ", " "),
+            ("&#1;&#65534;&#xFFFF;", "\x01\u{fffe}\u{ffff}"),
         ] {
             let document = format!(
                 "\u{feff}<?xml version='1.0' encoding='UTF-8'?>\n<Delete xmlns='n'>\n \
@@ -262,6 +286,8 @@ mod tests {
             ("<Delete/>a", "outside"),
             ("<Tagging/><Tagging/>", "second root"),
             ("<Delete>", "no end tag"),
+            ("<Delete></Remove>", "Remove"),
+            ("<Tag><Key>&#0;</Key></Tag>", "not permitted"),
         ] {
             let error = normalized(document.to_owned().into()).expect_err(document);
             assert!(error.0.message().unwrap().contains(cause), "{document}: {error:?}");
@@ -280,6 +306,15 @@ mod tests {
     fn other_bodies_are_left_to_their_operations() {
         for body in ["", r#"{"Statement": []}"#, "<WebsiteConfiguration a='b'/>"] {
             assert_eq!(normalized(body.into()).unwrap(), body);
+        }
+    }
+
+    #[test]
+    fn an_odd_entity_tag_is_left_to_its_operation() {
+        for (written, tag) in [("\n\"ab\"\n", " \"ab\" "), ("äb", "?b"), ("\"ab\"", "ab")] {
+            let document = format!("<Delete><Object><Key>k</Key><ETag>{written}</ETag></Object></Delete>");
+            let objects = read::<Delete>(&document).expect(written).objects;
+            assert_eq!(objects[0].e_tag.as_ref().unwrap().value(), tag);
         }
     }
 }

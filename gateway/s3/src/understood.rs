@@ -1,11 +1,12 @@
 //! What each operation understands. Anything else is ignored, unless it selects another operation, states a condition,
 //! or asks for a guarantee: such a request is refused, so that it is not taken for done.
 //!
-//! The protocol library passes over what it does not know: it takes `DELETE /b/k?annotation` for the deletion of the object.
+//! The protocol library passes over what it does not know: it takes `PUT /b/k?append` for the replacement of the object.
 
 use http::HeaderMap;
 
 use crate::error::{Result, bail, s3_error};
+use crate::query;
 
 /// Words for headers and, after a `?`, for parameters. `*` stands for any ending, and `=` is followed by the only values.
 type Words = &'static str;
@@ -40,7 +41,7 @@ const NEVER_IGNORED_IN_WRITES: Words = "range content-range x-amz-write-offset-b
     x-amz-bucket-namespace x-amz-mfa x-amz-storage-class x-amz-website-redirect-location x-amz-checksum-* \
     x-amz-trailer ?versionId";
 
-/// Subresources of objects that the library does not know. Other names may be a browser's way around its cache.
+/// Subresources of objects that no operation here reads. Other names may be a browser's way around its cache.
 const UNKNOWN_READS: [&str; 3] = ["annotation", "default-storage-class", "part"];
 
 /// Returns what an operation understands; `None`: it is not supported.
@@ -106,6 +107,27 @@ fn words(operation: &str) -> Option<&'static [Words]> {
         "ListParts" => &["?uploadId ?max-parts ?part-number-marker"],
         "ListMultipartUploads" => &[LIST, "?uploads ?max-uploads ?key-marker ?upload-id-marker"],
         _ => return None,
+    })
+}
+
+/// Returns the operation that a request counts as, given the one that the library has found. These subresources are
+/// refused as parameters of the plain operation, so whoever may call that learns that they are not supported.
+pub fn operation<'a>(found: &'a str, parameters: &[(String, String)]) -> Result<&'a str> {
+    Ok(match found {
+        "GetObjectAnnotation" | "ListObjectAnnotations" => "GetObject",
+        "PutObjectAnnotation" | "RenameObject" | "UpdateObjectEncryption" => "PutObject",
+        "DeleteObjectAnnotation" => "DeleteObject",
+        "GetBucketAbac" | "GetBucketMetadataConfiguration" => "ListObjects",
+        "PutBucketAbac"
+        | "UpdateBucketMetadataAnnotationTableConfiguration"
+        | "UpdateBucketMetadataInventoryTableConfiguration"
+        | "UpdateBucketMetadataJournalTableConfiguration" => "CreateBucket",
+        "CreateBucketMetadataConfiguration" => bail!(NotImplemented, "{found} is not supported."),
+        // A client of MinIO would take the listing for its stream of notifications.
+        "ListObjects" if query::find(parameters, "events").is_some() => {
+            bail!(NotImplemented, "Listening for the events of a bucket is not supported.")
+        }
+        _ => found,
     })
 }
 
@@ -189,7 +211,7 @@ mod tests {
     use super::*;
 
     fn code(operation: &str, query: &str) -> Option<String> {
-        let checked = check(operation, &HeaderMap::new(), &crate::query::parameters(query));
+        let checked = check(operation, &HeaderMap::new(), &query::parameters(query));
         checked.err().map(|error| error.code().to_owned())
     }
 
@@ -248,5 +270,23 @@ mod tests {
         ] {
             assert!(!passes(operation, name, value), "{operation} {name}");
         }
+    }
+
+    #[test]
+    fn unsupported_subresources_count_as_the_plain_operation_and_are_refused() {
+        for (found, query, plain) in [
+            ("ListObjectAnnotations", "annotation", "GetObject"),
+            ("RenameObject", "renameObject", "PutObject"),
+            ("UpdateObjectEncryption", "encryption", "PutObject"),
+            ("DeleteObjectAnnotation", "annotation", "DeleteObject"),
+            ("GetBucketAbac", "abac", "ListObjects"),
+            ("PutBucketAbac", "abac", "CreateBucket"),
+        ] {
+            assert_eq!(operation(found, &query::parameters(query)).unwrap(), plain);
+            assert_eq!(code(plain, query).as_deref(), Some("NotImplemented"), "{found}");
+        }
+        let events = query::parameters("events=s3:ObjectCreated:*");
+        assert_eq!(operation("ListObjects", &events).unwrap_err().code(), "NotImplemented");
+        assert_eq!(operation("GetObject", &events).unwrap(), "GetObject");
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use s3s::route::S3Route;
 use s3s::service::S3Service;
+use s3s::stream::aws_chunked_stream::AwsChunkedStreamError;
 use s3s::{Body, S3Request, S3Response, S3Result, TrailingHeaders};
 
 use crate::body_blocks::{IDLE_TIMEOUT, broken_off};
@@ -18,13 +19,12 @@ use crate::caller::Caller;
 use crate::error::{Result, bail, s3_error};
 use crate::gateway::{Gateway, now_ns};
 use crate::headers::{Sent, content_length, set_header};
+use crate::library::{self, MAX_DOCUMENT};
 use crate::memory::{self, Reservation, Transfer};
 use crate::object_record::STORED_HEADERS;
 use crate::resource::{locate, resource};
-use crate::{query, receive, signature, strict_xml};
+use crate::{document, query, receive, signature, strict_xml};
 
-/// Maximum size of a document in a request, in bytes: the list of 10,000 parts with their checksums.
-pub const MAX_DOCUMENT: usize = 8 << 20;
 /// The parameters of signatures of versions 4 and 2.
 const SIGNATURE: [&str; 9] = [
     "X-Amz-Algorithm",
@@ -129,7 +129,13 @@ impl Verified {
         let memory = memory::reserve(&self.gateway.memory, Transfer::Document, length).await?;
         let read = tokio::time::timeout(IDLE_TIMEOUT, body.store_all_limited(length as usize)).await;
         let read = read.map_err(|_| s3_error!(RequestTimeout, "The document takes too long to arrive."))?;
-        Ok((read.map_err(|error| broken_off(&*error))?, memory))
+        match read {
+            Ok(bytes) => Ok((bytes, memory)),
+            Err(error) if matches!(error.downcast_ref(), Some(AwsChunkedStreamError::LengthMismatch)) => {
+                bail!(MaxMessageLengthExceeded, "The document is longer than its headers say.")
+            }
+            Err(error) => Err(broken_off(&*error)),
+        }
     }
 
     /// Carries out a request without a signature. Its extensions have its user, if it has one.
@@ -148,16 +154,8 @@ impl Verified {
             }
         }
         request.extensions_mut().insert(sent);
-        call(&self.operations, request).await
+        library::call(&self.operations, request).await.map(document::restore)
     }
-}
-
-/// Has the library answer a request.
-pub async fn call(service: &S3Service, request: Request<Body>) -> Result<Response<Body>> {
-    service.call(request).await.map_err(|error| {
-        let cause: s3s::StdError = error.into();
-        s3_error!(InternalError, "{cause}")
-    })
 }
 
 #[async_trait]

@@ -271,7 +271,15 @@ pub(super) fn provider() -> CryptoProvider {
         ring::cipher_suite::TLS13_AES_256_GCM_SHA384,
         ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
     ];
-    CryptoProvider { cipher_suites: suites, ..ring::default_provider() }
+    CryptoProvider { cipher_suites: suites, ..default_provider() }
+}
+
+/// Returns the algorithms of `ring`, on which all TLS connections rely.
+#[expect(deprecated, reason = "rustls advises aws-lc-rs for post-quantum key exchange; see decision 18")]
+pub fn default_provider() -> CryptoProvider {
+    // A client offers the first. The library would begin with P-384, which is the slowest.
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
+    CryptoProvider { kx_groups, ..ring::default_provider() }
 }
 
 /// Checks that peers will accept the own certificate, so that errors show at start.

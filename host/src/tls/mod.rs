@@ -27,7 +27,7 @@ use rustls::{ClientConfig, ServerConfig};
 
 pub use failure::TlsFailure;
 use files::Loaded;
-pub use files::TlsError;
+pub use files::{TlsError, default_provider};
 pub use network::{TlsNetwork, accept_http};
 use peer::CertificateIdentity;
 use reloaded::Reloaded;

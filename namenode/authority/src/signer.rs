@@ -42,7 +42,7 @@ pub struct Request<'a> {
 
 /// Returns a new private key in PEM format.
 pub fn new_key() -> Result<String> {
-    Ok(KeyPair::generate().map_err(invalid)?.serialize_pem())
+    Ok(generate_key()?.serialize_pem())
 }
 
 /// Returns the public part of a private key in PEM format.
@@ -54,7 +54,7 @@ pub fn public_key(key: &str) -> Result<Vec<u8>> {
 
 /// Makes a signer. Its certificates are also accepted by who trusts only `predecessor`.
 pub fn create(name: &str, life: Duration, predecessor: Option<&Signer>, now_ns: i64) -> Result<Signer> {
-    let key = KeyPair::generate().map_err(invalid)?;
+    let key = generate_key()?;
     let mut params = CertificateParams::default();
     // OpenSSL counts the cross-certificate of the successor as an intermediate.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
@@ -143,6 +143,11 @@ pub fn revoke(
     signer.revocation_list =
         params.signed_by(&issuer(signer)?).and_then(|list| list.pem()).map_err(invalid)?;
     Ok(())
+}
+
+/// Every handshake signs and verifies with these keys. The library's default, P-384, is much slower.
+fn generate_key() -> Result<KeyPair> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(invalid)
 }
 
 fn issuer(signer: &Signer) -> Result<Issuer<'static, KeyPair>> {

@@ -465,3 +465,11 @@ fn the_path_length_of_an_authority_allows_the_cross_certificate_of_its_successor
     let (_, root) = x509_parser::parse_x509_certificate(&der).unwrap();
     assert_eq!(root.basic_constraints().unwrap().unwrap().value.path_len_constraint, Some(1));
 }
+
+#[test]
+fn new_keys_are_on_the_curve_p256() {
+    let signer = signer::create("test", Duration::from_secs(60), None, 0).unwrap();
+    for key in [signer.key, signer::new_key().unwrap()] {
+        assert_eq!(rcgen::KeyPair::from_pem(&key).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}

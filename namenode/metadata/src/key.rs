@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 /// A key of any table. All but those with long names need no allocation, and lie inside the nodes of a map, where a
 /// search compares them without a cache miss.
-pub type Key = SmallVec<[u8; 40]>;
+pub type Key = SmallVec<u8, 40>;
 
 /// One number.
 pub fn one(a: u64) -> [u8; 8] {
@@ -21,16 +21,16 @@ pub fn two(a: u64, b: u64) -> [u8; 16] {
 
 /// (list, date, chunk). The date has its sign bit inverted, so that earlier ones come first.
 pub fn dated(list: u64, date_ns: i64, chunk: u64) -> Key {
-    let mut key = Key::from_slice(&two(list, (date_ns ^ i64::MIN).cast_unsigned()));
-    key.extend_from_slice(&one(chunk));
+    let mut key = Key::from(two(list, (date_ns ^ i64::MIN).cast_unsigned()));
+    key.extend(one(chunk));
     key
 }
 
 /// A number and a name.
 pub fn named(a: u64, name: &[u8]) -> Key {
     let mut key = Key::with_capacity(8 + name.len());
-    key.extend_from_slice(&a.to_be_bytes());
-    key.extend_from_slice(name);
+    key.extend(one(a));
+    key.extend(name);
     key
 }
 
@@ -63,9 +63,9 @@ pub fn chunk_ref(chunk: u64, chunk_offset: u64, inode: u64, file_offset: u64) ->
 
 /// As [`chunk_ref`], followed by the extent's layer unless that is 0.
 pub fn layered_ref(reference: [u8; 32], layer: u64) -> Key {
-    let mut key = Key::from_slice(&reference);
+    let mut key = Key::from(&reference);
     if layer != 0 {
-        key.extend_from_slice(&one(layer));
+        key.extend(one(layer));
     }
     key
 }
@@ -76,10 +76,10 @@ pub const LAYER_TAG: u64 = 1 << 63;
 /// (inode, end of the extent) in layer 0, else (inode, tagged layer, end of the extent).
 pub fn extent(inode: u64, layer: u64, end: u64) -> Key {
     if layer == 0 {
-        return Key::from_slice(&two(inode, end));
+        return Key::from(two(inode, end));
     }
-    let mut key = Key::from_slice(&two(inode, LAYER_TAG | layer));
-    key.extend_from_slice(&one(end));
+    let mut key = Key::from(two(inode, LAYER_TAG | layer));
+    key.extend(one(end));
     key
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_simulated_disk::{Operation, SimulatedDisk};
 use parking_lot::Mutex;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 use super::*;
 

@@ -67,7 +67,7 @@ pub fn load(disk: &dyn Disk, dir: &Path) -> io::Result<HardState> {
 pub fn save(disk: &dyn Disk, dir: &Path, hard_state: &HardState) -> io::Result<()> {
     let vote = hard_state.vote.as_ref().map(|vote| vote.to_vec());
     let stored = Stored { vote, purged: hard_state.purged, committed: hard_state.committed };
-    let body = postcard::to_allocvec(&stored).map_err(io::Error::other)?;
+    let body = postcard::to_vec(&stored).map_err(io::Error::other)?;
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&crc32c(&body).to_le_bytes());
     bytes.extend_from_slice(&body);

@@ -17,7 +17,7 @@ use super::types::{self, Proposal, Types};
 
 /// Encodes a message or a record.
 pub fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(message).expect("these types have no sequence of unknown length").into()
+    postcard::to_vec(message).expect("these types have no sequence of unknown length").into()
 }
 
 /// Decodes a message or a record.

@@ -140,7 +140,7 @@ mod tests {
     use cairn_host::disk::real;
     use cairn_metadata::store::{Durability, Store};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::super::RedbStore;
     use super::super::write_buffer::{MAX_BYTES, MAX_RECORDS};

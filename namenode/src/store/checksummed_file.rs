@@ -18,7 +18,7 @@ use std::sync::OnceLock;
 use cairn_host::disk::Handle;
 use cairn_proto::checksum::crc32c;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::cache_note::TrustedGroups;
 use super::page_zero::PageZero;
@@ -155,7 +155,7 @@ impl ChecksummedFile {
             plain.read_exact_at(bytes, at)?;
             self.write(at, bytes)?;
         }
-        self.sync_data()
+        Ok(self.sync_data()?)
     }
 
     /// Returns what the store keeps of the file.
@@ -242,6 +242,9 @@ impl ChecksummedFile {
             group.sums[(number % GROUP) as usize] = sum;
             group.changed = true;
         }
+
+        // A flush writes page after page, and would keep all readers out until its end.
+        RwLockWriteGuard::unlock_fair(kept);
         Ok(())
     }
 
@@ -304,8 +307,7 @@ fn decode(page: &[u8], number: u64, path: &Path) -> io::Result<(ChecksumGroup, u
         let what = format!("has pages of version {}; this program knows {VERSION} at most", page[7]);
         return Err(damaged(path, &what));
     }
-    let mut numbers =
-        page[12..].chunks_exact(4).map(|bytes| u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
+    let mut numbers = page[12..].as_chunks().0.iter().copied().map(u32::from_le_bytes);
     let durable = numbers.next().unwrap_or_default();
     // A group of an older version is written again, so that an older program rejects the file at once.
     Ok((ChecksumGroup { sums: numbers.collect(), changed: page[7] != VERSION }, durable))
@@ -335,13 +337,13 @@ fn runs(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize)> {
 }
 
 impl StorageBackend for ChecksummedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let pages = self.file.handle().length()? / PAGE;
         let rest = (pages % (GROUP + 1)).saturating_sub(1);
         Ok((pages / (GROUP + 1) * GROUP + rest) * PAGE)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.load(offset, out.len())?;
         let mut done = 0;
         for (place, bytes) in runs(offset, out.len()) {
@@ -366,12 +368,10 @@ impl StorageBackend for ChecksummedFile {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         if !length.is_multiple_of(PAGE) {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("{length} bytes are not whole pages"),
-            ));
+            let cause = format!("{length} bytes are not whole pages");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, cause).into());
         }
         let pages = length / PAGE;
         self.load_group(pages / GROUP)?;
@@ -388,7 +388,7 @@ impl StorageBackend for ChecksummedFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let of_head = {
             let PageCache { groups, head } = &mut *self.exclusive();
             if let Some((at, slot)) = head.due() {
@@ -408,7 +408,7 @@ impl StorageBackend for ChecksummedFile {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         let mut trusted = self.inherited.clone();
         let kept = self.shared();
         let loaded = (0..).zip(&kept.groups).filter(|(_, group)| group.get().is_some());
@@ -417,10 +417,10 @@ impl StorageBackend for ChecksummedFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         // The engine also writes during a read, to make room in its cache. It holds a lock then.
         raft_thread::leave();
-        cached_view::without_giving_up(|| self.write_pages(offset, data))
+        Ok(cached_view::without_giving_up(|| self.write_pages(offset, data))?)
     }
 }
 
@@ -428,7 +428,7 @@ impl StorageBackend for ChecksummedFile {
 mod tests {
     use cairn_host::disk::{Access, Disk, RealDisk};
     use rand::rngs::StdRng;
-    use rand::{Rng, RngCore, SeedableRng};
+    use rand::{Rng, RngExt, SeedableRng};
 
     use super::*;
 
@@ -498,7 +498,8 @@ mod tests {
             std::fs::write(&path, &bad).unwrap();
             let opened = ChecksummedFile::open(file(&path, Access::Write), &path).and_then(|pages| {
                 let mut first = [0];
-                pages.read(0, &mut first).map(|()| first[0])
+                pages.read(0, &mut first)?;
+                Ok(first[0])
             });
             std::fs::write(&path, &good).unwrap();
             opened.map_err(|error| error.kind())
@@ -541,7 +542,8 @@ mod tests {
         // The sum of the page beside the written one is still there.
         file(&path, Access::Write).write_at(&[9], place(30 * GROUP)).unwrap();
         let pages = ChecksummedFile::open(file(&path, Access::Write), &path).unwrap();
-        assert_eq!(pages.read(far, &mut [0; 8]).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        let error = io::Error::from(pages.read(far, &mut [0; 8]).unwrap_err());
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]
@@ -564,7 +566,7 @@ mod tests {
             bad[at] ^= 1 << dice.random_range(0..8);
             std::fs::write(&path, &bad).unwrap();
             let read = ChecksummedFile::open(file(&path, Access::Write), &path)
-                .and_then(|pages| pages.read(PAGE, &mut vec![0; (length - PAGE) as usize]));
+                .and_then(|pages| Ok(pages.read(PAGE, &mut vec![0; (length - PAGE) as usize])?));
             let in_the_unused = (GROUP + 1) * PAGE + HEAD as u64 + 10 * 4;
             let unused = in_the_unused..(GROUP + 2) * PAGE;
             let reserved = (GROUP + 1) * PAGE + 12..(GROUP + 1) * PAGE + 16;

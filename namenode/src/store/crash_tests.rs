@@ -14,7 +14,7 @@ use cairn_proto::fs::{
 };
 use cairn_simulated_disk::{Operation, SimulatedDisk};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{RedbStore, snapshot_format};
 

@@ -40,7 +40,7 @@ impl PageZero {
     pub fn decode(page: &[u8]) -> Option<PageZero> {
         // Version 1 has no slots; the first slot that is written does not overwrite its content.
         let plain = page.starts_with(b"redb\x1a\x0a").then(|| (0, page[..CAPACITY].to_vec()));
-        let slots = page.chunks_exact(SLOT).filter_map(decode);
+        let slots = page.as_chunks::<SLOT>().0.iter().filter_map(|slot| decode(slot));
         let (number, bytes) = slots.chain(plain).max_by_key(|(number, _)| *number)?;
         // The newest slot may have been written without a sync, but the slot before it was synced.
         Some(PageZero { bytes, number, durable: number.saturating_sub(1), changed: number == 0 })
@@ -48,7 +48,7 @@ impl PageZero {
 
     /// Whether no slot of a file's page is broken or unused.
     pub fn has_both_slots(page: &[u8]) -> bool {
-        page.chunks_exact(SLOT).all(|slot| decode(slot).is_some())
+        page.as_chunks::<SLOT>().0.iter().all(|slot| decode(slot).is_some())
     }
 
     /// Returns the number of the slot that holds the page's content, or 0 if there is none yet.

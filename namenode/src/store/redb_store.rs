@@ -204,7 +204,7 @@ impl RedbStore {
         durability: Durability,
         body: impl FnOnce(&mut BufferedTxn<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let _writer = self.lock_writer();
+        let writer = self.lock_writer();
         let mut flushed = None;
         let changes = {
             let mut txn = BufferedTxn::begin(self.view(), self.max_buffered_records(), &mut flushed);
@@ -222,6 +222,9 @@ impl RedbStore {
             }
             None => self.current.write().merge(changes),
         }
+
+        // A backlog of entries takes the lock again at once, and would keep a checkpoint out.
+        MutexGuard::unlock_fair(writer);
         Ok(())
     }
 }
@@ -352,7 +355,7 @@ mod tests {
 
     use cairn_host::disk::real;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -144,7 +144,7 @@ fn scan_from(
         return Ok(());
     }
     let to = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
-    for pair in table.range::<&[u8]>((Bound::Included(start), to)).map_err(engine)? {
+    for pair in table.range((Bound::Included(start), to)).map_err(engine)? {
         let (key, value) = pair.map_err(engine)?;
         if visit(key.value(), value.value()).is_break() {
             break;

@@ -37,7 +37,7 @@ impl Default for WriteBuffer {
 impl WriteBuffer {
     /// Sets a record, or removes it.
     pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
-        self.insert(table, Key::from_slice(key), value.map(Arc::from));
+        self.insert(table, Key::from(key), value.map(Arc::from));
     }
 
     fn insert(&mut self, table: Table, key: Key, value: Option<Arc<[u8]>>) {

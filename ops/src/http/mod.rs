@@ -13,7 +13,6 @@ mod connection_limit;
 mod response;
 pub mod server;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,7 +163,7 @@ impl ConnectionHandler for StatusPort {
                 state.set_requested();
                 let is_head = request.method() == Method::HEAD;
                 let response = respond(request, &port.names, &caller, port.role.clone()).await;
-                Ok::<_, Infallible>(response.into_response(is_head, state))
+                Ok::<_, !>(response.into_response(is_head, state))
             }
         });
 

@@ -1,6 +1,5 @@
 //! Responses, and their conversion for the HTTP library.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -72,7 +71,7 @@ impl HttpResponse {
         self,
         is_head: bool,
         connection: Arc<ConnectionInfo>,
-    ) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
+    ) -> Response<UnsyncBoxBody<Bytes, !>> {
         let body = match self.content {
             Content::Whole(_) if is_head => Full::default().boxed_unsync(),
             Content::Whole(bytes) => Full::new(bytes).boxed_unsync(),

@@ -125,7 +125,7 @@ fn conflict(name: &str, zones: &[Zone]) -> Option<Violation> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::check::{event, lost, refused};

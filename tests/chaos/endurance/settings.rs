@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use cairn_cli::output::parse_size;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::from_environment;
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::mount_failures::succession::accept_loss;
 use crate::support::prerequisites::is_installed;

@@ -2,6 +2,7 @@
 
 mod administration;
 mod decommission;
+mod huge_pages;
 mod install;
 mod local;
 mod local_clusters;

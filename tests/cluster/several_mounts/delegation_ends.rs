@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::mount_failures::succession::{accept_loss, assert_eio, assert_fails_for_good};
 use crate::support::two_mounts::{TwoMounts, open};

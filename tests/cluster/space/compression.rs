@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
 use crate::support::loop_disk::{Format, LoopDisk};

@@ -13,10 +13,10 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
-    Generation, INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    BackgroundSession, Config, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
+    Generation, INodeNo, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext,
+    SetAttr, WriteFlags,
 };
 
 use crate::support::{Cluster, all_reachable, text};
@@ -245,23 +245,14 @@ impl Filesystem for PassThrough {
         &self,
         _: &Request,
         number: INodeNo,
-        _: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let changed = self.change(|| {
             let path = self.path(number)?;
-            if let Some(size) = size {
+            if let Some(size) = changes.size {
                 let file = OpenOptions::new().write(true).open(&path).map_err(errno)?;
                 file.set_len(size).map_err(errno)?;
             }
@@ -273,7 +264,17 @@ impl Filesystem for PassThrough {
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext],
+        reply: ReplyEntry,
+    ) {
         let made = self.change(|| {
             let path = self.child(parent, name)?;
             fs::create_dir(&path).map_err(errno)?;
@@ -298,6 +299,7 @@ impl Filesystem for PassThrough {
         new_parent: INodeNo,
         new_name: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let renamed = self.change(|| {
@@ -308,7 +310,7 @@ impl Filesystem for PassThrough {
         done(renamed, reply);
     }
 
-    fn open(&self, _: &Request, number: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, number: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let writes = flags.0 & libc::O_ACCMODE != libc::O_RDONLY;
         let opened = self.path(number).and_then(|path| {
             if writes {
@@ -323,7 +325,19 @@ impl Filesystem for PassThrough {
         }
     }
 
-    fn create(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, _: i32, reply: ReplyCreate) {
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext],
+        reply: ReplyCreate,
+    ) {
         let made = self.change(|| {
             let path = self.child(parent, name)?;
             let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
@@ -461,13 +475,13 @@ impl Filesystem for PassThrough {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let allocated = self.change(|| {
             let file = self.file(handle)?;
             // SAFETY: the descriptor is open for the length of the call; no memory is passed.
-            match unsafe { libc::fallocate(file.as_raw_fd(), mode, offset as i64, length as i64) } {
+            match unsafe { libc::fallocate(file.as_raw_fd(), mode.bits(), offset as i64, length as i64) } {
                 0 => Ok(()),
                 _ => Err(errno(io::Error::last_os_error())),
             }

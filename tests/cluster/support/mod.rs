@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use cairn_cli::connection::Connection;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use serde_json::Value;
 
 use crate::support::raw_connection::use_certificate;

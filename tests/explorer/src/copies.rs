@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cairn_engine::filesystem::is_draft_name;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::{Cluster, Settings};
 use crate::finding::Finding;

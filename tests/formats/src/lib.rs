@@ -10,7 +10,7 @@ mod targets;
 pub use targets::{TARGETS, Target};
 
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 /// Returns an input made from `seeds` by flipping, cutting, repeating, splicing and inventing bytes. The same
 /// number gives the same input.

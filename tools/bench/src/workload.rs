@@ -8,7 +8,7 @@ use cairn_engine::filesystem::Location;
 use cairn_engine::fs;
 use clap::Args;
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 /// Where a benchmark works, and how it shows what it saw.
 #[derive(Args)]

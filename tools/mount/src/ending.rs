@@ -3,7 +3,6 @@
 //! While the machine shuts down, it also waits for a cluster that is away, and leaves the mount in place: a program that is
 //! still running must get errors, and not write into the directory below.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -126,7 +125,7 @@ impl Ending {
     }
 
     /// Names the files that stay uncommitted, from the time that the end begins.
-    pub(super) async fn watch(&self) -> Infallible {
+    pub(super) async fn watch(&self) -> ! {
         self.reached(Phase::Ending).await;
         loop {
             sleep(INTERVAL).await;

@@ -190,7 +190,7 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
         if is_recent { stop_signals().thread_block() } else { stop_signals().thread_unblock() }?;
         let failure = successor.exec();
         stop_signals().thread_unblock()?;
-        Err::<std::convert::Infallible, _>(anyhow!(failure).context(shown()))
+        Err::<!, _>(anyhow!(failure).context(shown()))
     };
     match tokio::time::timeout(RESTART_TIMEOUT, replace).await {
         Ok(Err(error)) => error,

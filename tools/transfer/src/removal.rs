@@ -108,7 +108,7 @@ impl Copier {
                     listed?;
                 }
             }
-            if self.removals_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(names)).is_err() {
+            if self.removals_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(names)).is_err() {
                 self.withheld.fetch_add(names, Relaxed);
                 return Ok(false);
             }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use cairn_proto::limits::FEATURE_LEVEL;
 use futures::StreamExt;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use super::*;

@@ -69,7 +69,7 @@ impl Directory {
     /// Counts bytes that a replica lost. Those of a failed disk were counted when it failed.
     pub fn lost(&self, bytes: u64) {
         let less = |used: u64| Some(used.saturating_sub(bytes));
-        let before = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).unwrap_or_default();
+        let before = self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, less).unwrap_or_default();
         self.usage.used.fetch_sub(before.min(bytes), Ordering::Relaxed);
         self.room.fetch_add(bytes as i64, Ordering::Relaxed);
     }

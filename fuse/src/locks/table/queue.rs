@@ -103,7 +103,7 @@ impl Waiter<'_> {
     /// with `fcntl` locks, so that neither wait would ever end.
     pub(crate) fn is_deadlocked(&self, conflict: &LockConflict, session: Option<u64>) -> bool {
         let mut queue = self.locks.queue();
-        let blocked_by = Some(conflict.owner).filter(|_| Some(conflict.session) == session);
+        let blocked_by = (Some(conflict.session) == session).then_some(conflict.owner);
         let Some(own) = queue.entries.iter_mut().find(|entry| entry.ticket == self.ticket) else {
             return false;
         };

@@ -1,7 +1,5 @@
 //! Responses as HDFS sends them.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use http::{HeaderValue, Response, StatusCode, header};
@@ -20,7 +18,7 @@ const OCTET_STREAM: &str = "application/octet-stream";
 /// Media type of results.
 const JSON: &str = "application/json";
 
-fn never(error: Infallible) -> cairn_proto::Error {
+fn never(error: !) -> cairn_proto::Error {
     match error {}
 }
 
@@ -67,8 +65,8 @@ pub fn content(
 /// Returns a response that names another place.
 pub fn elsewhere(status: StatusCode, location: &str) -> Response<Body> {
     let mut response = response(status, OCTET_STREAM, Empty::new().map_err(never).boxed_unsync());
-    // The location consists of parts of a request that was a valid one.
-    if let Ok(location) = HeaderValue::from_str(location) {
+    // The location consists of parts of a request that was a valid one. It can have unescaped UTF-8.
+    if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     response
@@ -138,6 +136,12 @@ mod tests {
         ] {
             assert_eq!(failure(&exception).status(), status, "{}", exception.class);
         }
+    }
+
+    #[test]
+    fn a_location_may_have_unescaped_characters() {
+        let response = elsewhere(StatusCode::TEMPORARY_REDIRECT, "/webhdfs/v1/café");
+        assert_eq!(response.headers()[header::LOCATION].as_bytes(), "/webhdfs/v1/café".as_bytes());
     }
 
     #[tokio::test]

@@ -130,7 +130,7 @@ fn lists(chunk: &Chunk, chunk_size: u64) -> impl Iterator<Item = List> + Clone +
 
 /// Lists the keys of a chunk in its [`lists`], and in those by date.
 fn keys(id: u64, chunk: &Chunk, chunk_size: u64) -> impl Iterator<Item = key::Key> + use<> {
-    let by_id = lists(chunk, chunk_size).map(move |list| key::Key::from_slice(&key::two(list.number(), id)));
+    let by_id = lists(chunk, chunk_size).map(move |list| key::Key::from(&key::two(list.number(), id)));
     by_id.chain(aging::keys(id, chunk))
 }
 
@@ -281,10 +281,7 @@ fn replace(
 /// Returns the keys in the table of summaries to which a share adds, each with the amount.
 fn rows(id: u64, share: Share) -> [(key::Key, u64); 2] {
     let range = key::two(share.node.into(), inventory::range_of(id));
-    [
-        (key::Key::from_slice(&range), share.digest),
-        (key::Key::from_slice(&key::node(share.node)), share.bytes),
-    ]
+    [(key::Key::from(&range), share.digest), (key::Key::from(&key::node(share.node)), share.bytes)]
 }
 
 fn add_to_summary(batch: &mut Batch, at: &[u8], amount: u64) -> Result<(), StoreError> {

@@ -42,8 +42,8 @@ impl Record {
             Some(Id::Gid(gid)) => (GROUP, gid),
             Some(Id::DefaultUser(_)) | None => (DEFAULT_USER, 0),
         };
-        let mut at = Key::from_slice(self.prefix());
-        at.extend_from_slice(&key::two(kind, id.into()));
+        let mut at = Key::from(self.prefix());
+        at.extend(key::two(kind, id.into()));
         at
     }
 

@@ -213,8 +213,8 @@ impl<'a> Batch<'a> {
         if table == Table::SnapshotName {
             self.note_snapshot_name(key);
         }
-        let old = self.overlay[table as usize].insert(Key::from_slice(key), value);
-        self.undo.push((table, Key::from_slice(key), old));
+        let old = self.overlay[table as usize].insert(Key::from(key), value);
+        self.undo.push((table, Key::from(key), old));
     }
 
     /// Counts as changed the `.snapshot` in which a name is about to change, and the snapshot that loses the name.

@@ -11,7 +11,6 @@ mod estimator;
 mod model_tests;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_proto::fs::ApplyProgress;
@@ -64,7 +63,7 @@ pub fn delay(group: &RaftHandle) -> Duration {
 
 /// Hands the leadership over once, if a voter can serve much sooner than this namenode. Runs beside a takeover, and is dropped
 /// when that ends: a leader that serves clients stays.
-pub async fn hand_over(group: &RaftHandle) -> Infallible {
+pub async fn hand_over(group: &RaftHandle) -> ! {
     loop {
         if let Some(to) = decisions::successor(&group.namenodes(), group.id()) {
             match group.transfer_unapplied(to).await {
@@ -73,7 +72,7 @@ pub async fn hand_over(group: &RaftHandle) -> Infallible {
                         to,
                         "leadership handed over: this namenode has a backlog of entries to apply"
                     );
-                    return std::future::pending().await;
+                    std::future::pending::<!>().await
                 }
                 Err(error) => tracing::debug!(to, %error, "cannot hand over; retrying"),
             }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::random_trees::{described, pick, plant, seeds};
 use crate::support::prerequisites::is_installed;

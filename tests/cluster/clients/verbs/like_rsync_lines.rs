@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::io::Errno;
 
 use super::like_rsync::pattern;

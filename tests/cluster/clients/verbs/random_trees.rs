@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Few names, so that two trees and the patterns meet often.
 const NAMES: [&str; 7] = ["a", "b", "ab", "A.log", "a.keep", ".h", "7 x"];

@@ -55,6 +55,32 @@ fn content_that_is_not_what_was_announced_is_rejected() {
 }
 
 #[test]
+fn a_body_in_chunks_is_stored_whole_or_not_at_all() {
+    let (_cluster, s3) = cluster();
+    let send = |method: &str, target: &str, length: &str, body: &str| {
+        let headers = [("x-amz-decoded-content-length", length), ("x-amz-trailer", "x-amz-checksum-crc32")];
+        let head = s3.head(method, target, &headers, body.len(), "STREAMING-UNSIGNED-PAYLOAD-TRAILER");
+        s3.exchange((head + body).as_bytes())
+    };
+    let whole = "4\r\n1234\r\n5\r\n56789\r\n0\r\nx-amz-checksum-crc32:y/Q5Jg==\r\n\r\n";
+    for (length, body, code) in [
+        ("8", whole, "IncompleteBody"),
+        ("10", whole, "IncompleteBody"),
+        ("9", "4\r\n1234\r\n", "IncompleteBody"),
+        ("9", "9\r\n1234", "IncompleteBody"),
+        ("9", "9\r\n123456789", "IncompleteBody"),
+        ("9", "9\r\n123456789\r\n", "InvalidRequest"),
+        ("9", &whole.replace("1234", "4321"), "BadDigest"),
+    ] {
+        assert_eq!(send("PUT", "/data/k", length, body).error(), (400, code.into()), "{length} {body:?}");
+    }
+    assert_eq!(send("POST", "/data?delete", "8", whole).error(), (400, "MaxMessageLengthExceeded".into()));
+    assert_eq!(s3.get("/data/k").status, 404);
+    send("PUT", "/data/k", "9", whole).ok();
+    assert_eq!(s3.get("/data/k").text(), "123456789");
+}
+
+#[test]
 fn keys_that_are_no_paths_are_rejected() {
     let (cluster, s3) = cluster();
     for (key, code) in [

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::client::S3;
+use super::multipart::Upload;
 use crate::support::text;
 
 /// Lists all keys and prefixes, in pages of `size`.
@@ -137,4 +138,38 @@ fn keys_with_control_characters_are_listed_and_deleted() {
         s3.send("POST", "/control?delete", &[], b"<Delete><Object><Key>\x01</Key></Object></Delete>");
     assert_eq!(deleted.ok().all("Key"), ["\u{fffd}"]);
     assert!(s3.get("/control").ok().all("Key").is_empty());
+}
+
+#[test]
+fn control_characters_pass_through_uploads_tags_and_rules() {
+    let (_cluster, s3) = S3::up();
+    s3.put("/control", b"");
+    let begun = s3.send("POST", "/control/%01?uploads", &[("x-amz-checksum-algorithm", "CRC32")], b"").ok();
+    assert_eq!(begun.all("Key"), ["\u{fffd}"]);
+    assert_eq!(begun.header("x-amz-checksum-algorithm"), Some("CRC32"));
+
+    let mut upload = Upload::begin(&s3, "/control/%02");
+    upload.part(&s3, 1, b"x");
+    assert_eq!(s3.get("/control?uploads").ok().all("Key"), ["&#1;", "&#2;"]);
+    assert_eq!(s3.get(&format!("/control/%02?uploadId={}", upload.id)).ok().all("Key"), ["&#2;"]);
+    assert_eq!(upload.complete(&s3).ok().all("Key"), ["\u{fffd}"]);
+    for target in ["/control?list-type=2", "/control?versions"] {
+        assert_eq!(s3.get(target).ok().all("Key"), ["&#2;"], "{target}");
+    }
+    assert_eq!(s3.get("/?prefix=%01").ok().all("Prefix"), ["&#1;"]);
+
+    let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>&#1;</Value></Tag></TagSet></Tagging>";
+    let cors = "<CORSConfiguration><CORSRule><ID>&#1;</ID><AllowedOrigin>*</AllowedOrigin>\
+        <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
+    let expiry = "<LifecycleConfiguration><Rule><Status>Enabled</Status><Prefix>&#1;</Prefix>\
+        <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>";
+    for (target, document, element) in [
+        ("/control/%02?tagging", tags, "Value"),
+        ("/control?tagging", tags, "Value"),
+        ("/control?cors", cors, "ID"),
+        ("/control?lifecycle", expiry, "Prefix"),
+    ] {
+        s3.put(target, document.as_bytes());
+        assert_eq!(s3.get(target).ok().all(element), ["\u{fffd}"], "{target}");
+    }
 }

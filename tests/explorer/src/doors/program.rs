@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::model::{Model, QUOTA_BYTES};
 use crate::call::{Data, Path, parse, words};

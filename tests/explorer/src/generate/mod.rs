@@ -12,7 +12,7 @@ mod threads;
 use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::call::{Access, Call, Data, Fd, Path, Reading};
 use crate::program::{Actor, Event, Mount, Program, Step};

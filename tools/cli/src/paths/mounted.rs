@@ -40,7 +40,7 @@ pub fn mount_point_of(path: &Path) -> Option<&'static Path> {
 /// Returns the cluster's path for a local one, which need not exist, if that is on a mount of the client's cluster.
 pub async fn in_cluster(client: &Client, local: &OsStr) -> Option<ClusterPath> {
     // Unlike getcwd, the link also names a directory that was removed.
-    let here = || Some(fs::read_link("/proc/self/cwd").ok()?).filter(|_| *WORKS_BELOW_ROOT);
+    let here = || fs::read_link("/proc/self/cwd").ok().filter(|_| *WORKS_BELOW_ROOT);
     let local = match Path::new(local) {
         absolute if absolute.is_absolute() => absolute.to_owned(),
         _ if local.is_empty() || Form::of(local).is_address() => return None,

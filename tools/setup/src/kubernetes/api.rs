@@ -127,7 +127,7 @@ impl Api {
         roots.add_parsable_certificates(
             CertificateDer::pem_slice_iter(account_file("ca.crt")?.as_bytes()).flatten(),
         );
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let tls = ClientConfig::builder_with_provider(Arc::new(cairn_host::tls::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth();

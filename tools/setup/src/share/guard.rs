@@ -3,7 +3,6 @@
 //!
 //! The server cannot hold the lock itself: it would not notice a loss, and a lock covers all files that its holder has open.
 
-use std::convert::Infallible;
 use std::fs::{File, TryLockError};
 use std::io::{self, Read};
 use std::process::{self, ChildStdin, Command, Stdio};
@@ -80,7 +79,7 @@ fn follow_parent() -> Result<()> {
 }
 
 /// Returns when the server must end. During an outage, the calls wait.
-fn watch(name: &ServerName, mut lock: File) -> Result<Infallible> {
+fn watch(name: &ServerName, mut lock: File) -> Result<!> {
     loop {
         for _ in 0..CHECKS_PER_LOCK {
             thread::sleep(CHECK_INTERVAL);

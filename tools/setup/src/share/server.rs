@@ -1,6 +1,5 @@
 //! This machine's server for one protocol: its files, its unit and its process.
 
-use std::convert::Infallible;
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
@@ -380,7 +379,7 @@ impl Server {
     }
 
     /// Replaces this process with the server of these shares.
-    pub fn exec(&self, table: &ShareTable, stdin: Stdio) -> Result<Infallible> {
+    pub fn exec(&self, table: &ShareTable, stdin: Stdio) -> Result<!> {
         let mut command = Command::new(self.program()?);
         match self.protocol {
             Protocol::Nfs => {

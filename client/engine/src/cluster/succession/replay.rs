@@ -5,7 +5,6 @@
 //! successor continues one that is cut short.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -303,7 +302,7 @@ impl Replayer<'_> {
         futures::stream::iter(shared).buffer_unordered(CALLS_AT_ONCE).try_collect().await
     }
 
-    async fn warn_while_full(&self) -> Infallible {
+    async fn warn_while_full(&self) -> ! {
         loop {
             tokio::time::sleep(WARNING_INTERVAL).await;
             if let Some(error) = self.stand_in.client.lanes.full() {

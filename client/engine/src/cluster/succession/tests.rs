@@ -9,7 +9,7 @@ use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
 use cairn_proto::{ErrorCode, ROOT_INODE, Result, fs};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::Replay;
 use crate::fake::{Datanode, FaultMode, Group, Memory, at};

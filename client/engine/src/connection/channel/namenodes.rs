@@ -1,7 +1,6 @@
 //! The namenodes a client knows, and which of them leads.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -119,7 +118,7 @@ impl Namenodes {
     }
 
     /// Asks the `leader` for the members now and then: when it has failed, it is too late to learn who follows it.
-    pub(super) async fn follow_members(&self, mut leader: RpcClient) -> Infallible {
+    pub(super) async fn follow_members(&self, mut leader: RpcClient) -> ! {
         loop {
             tokio::time::sleep(MEMBERS_INTERVAL).await;
             if let Ok(reply) = leader.get_leader(GetLeaderRequest {}).await {

@@ -1,7 +1,6 @@
 //! A lane: accepts appends and writes them into one chain after the other, also when chains fail.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +73,7 @@ impl Lane {
 
     /// Has a chain finish when its first bytes may have aged: an open chunk does not age, and one busy file would keep it
     /// open. Never returns: it runs beside the chain.
-    async fn finish_when_aged(&self, chain: &Chain) -> Infallible {
+    async fn finish_when_aged(&self, chain: &Chain) -> ! {
         let age_s = self.key.tiering.map_or(0, |tiering| tiering.age_s);
 
         // A claim keeps its grant, because the space for another may be gone.

@@ -2,7 +2,6 @@
 //!
 //! Repair completes sealed chunks only, and a slow writer would take days to fill its chunk.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use cairn_proto::fs::{AdminState, DatanodeInfo, Liveness};
@@ -48,7 +47,7 @@ pub(super) fn takes_chunks(datanode: &DatanodeInfo, capacity: u64) -> bool {
 }
 
 /// Has a short chain finish once the next one would be longer. Never returns: it runs beside the chain.
-pub(super) async fn watch(chain: &Chain, context: &LaneContext, pace: &Mutex<Pace>) -> Infallible {
+pub(super) async fn watch(chain: &Chain, context: &LaneContext, pace: &Mutex<Pace>) -> ! {
     while chain.is_short() {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let usable = usable_datanodes(chain, context).await;

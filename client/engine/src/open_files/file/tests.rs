@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 use futures::TryStreamExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fake::{Datanode, FaultMode, Group};
 use crate::{Cluster, Config, File};

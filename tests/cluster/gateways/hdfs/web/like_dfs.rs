@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Web, cluster};
 use crate::support::{Cluster, text};

@@ -12,7 +12,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::trees::{Description, change, describe};
 use super::*;

@@ -7,7 +7,7 @@ use cairn_proto::acl::{ACCESS, DEFAULT};
 use cairn_proto::fs::FileKind;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::{ROOT_INODE, fs};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

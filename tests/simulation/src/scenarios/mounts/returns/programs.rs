@@ -249,8 +249,10 @@ impl Case {
             },
             top: *random.pick(&[Top::Delegated, Top::Shared]),
             is_suspended: random.chance(30),
-            relapse_ms: Some(random.between(50, 1_200))
-                .filter(|_| trouble == Trouble::None && random.chance(25)),
+            relapse_ms: {
+                let after_ms = random.between(50, 1_200);
+                (trouble == Trouble::None && random.chance(25)).then_some(after_ms)
+            },
         }
     }
 
