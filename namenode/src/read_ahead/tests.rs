@@ -2,7 +2,7 @@ use bytes::Bytes;
 use cairn_host::disk::{CachedRead, real};
 use cairn_metadata::store::{Durability, Store, Table};
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{Command, InitializeCluster, OpenSession, Outcome, Rmdir};
+use cairn_proto::fs::{CloseSession, Command, InitializeCluster, OpenSession, Outcome, Rmdir};
 use tempfile::TempDir;
 
 use super::*;
@@ -101,6 +101,15 @@ fn a_rehearsed_command_reads_nothing_even_if_its_session_was_not_open_yet() {
     assert_eq!(disk.reads(), before);
     apply(&store, vec![removal(2, 40)]);
     assert!(disk.reads() > before, "another command misses");
+}
+
+#[test]
+fn the_end_of_a_session_is_rehearsed_while_none_is_open() {
+    let (store, _dir) = reopened(&SlowDisk::new(CachedRead::Miss), 16 << 20);
+    let close = |session, seq| Command { session, seq, ..own(Op::CloseSession(CloseSession::default())) };
+    assert_eq!(error_of(&apply(&store, vec![close(1, 1000 + DIRECTORIES)])[0]), None);
+
+    assert_eq!(rehearse(&store, &window_of(&store), &upcoming(1, close(2, 1))), Ending::Done);
 }
 
 #[test]
