@@ -21,3 +21,7 @@ if verb == "write":
     )
 else:
     print(pandas.read_parquet(location, storage_options=options).to_csv())
+
+# Arrow's threads sometimes abort the process while the interpreter shuts down.
+sys.stdout.flush()
+os._exit(0)
