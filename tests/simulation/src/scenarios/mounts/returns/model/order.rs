@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::history::{Call, History, Phase, Record, Slot, Trouble, User};
 use super::posix::Client;
-use super::tree::{Change, Id, Time, Tree};
+use super::tree::{Change, Edit, Id, Time, Tree};
 use super::{Invariant, Violation};
 
 /// How a change is bound to the others.
@@ -25,6 +25,8 @@ pub struct Acknowledged {
     pub writers: Vec<User>,
     pub place: Place,
     pub phase: Phase,
+    /// For an append, the same bytes as a write at the end that its program has seen.
+    pub as_write: Option<Change>,
 }
 
 /// What a `close` is taken for that has waited beyond the outage, or has failed. Its program cannot tell.
@@ -76,6 +78,11 @@ impl Order {
         self.changes.iter().take_while(|it| it.phase == Phase::Connected).count()
     }
 
+    /// Whether the programs have left the inode a name.
+    pub fn has_name(&self, id: Id) -> bool {
+        self.view.names_of(id) > 0
+    }
+
     fn add(&mut self, record: &Record, trouble: Trouble) {
         let may_fail = record.ended == Phase::Silent && matches!(trouble, Trouble::Kills | Trouble::Timeouts);
         match (record.result, self.client.interpret(&self.view, record)) {
@@ -92,6 +99,14 @@ impl Order {
     }
 
     fn push(&mut self, record: &Record, change: Change) {
+        let as_write = match (&record.call, change.edited_file()) {
+            (Call::Append(data), Some(file)) => {
+                let offset = self.view.inodes[&file].content.len();
+                Some(Change::Content(file, vec![Edit::Write { offset, data: data.clone() }]))
+            }
+            _ => None,
+        };
+
         let bytes = self.view.bytes();
         self.view.apply(&change, Time::BeforeReturn);
         self.given_up.extend(bytes.difference(&self.view.bytes()));
@@ -101,8 +116,14 @@ impl Order {
             Call::Open(_) => Place::UntilClose(record.slot),
             _ => Place::Fixed,
         };
-        let mut next =
-            Acknowledged { change, user: record.user, writers: Vec::new(), place, phase: record.ended };
+        let mut next = Acknowledged {
+            change,
+            user: record.user,
+            writers: Vec::new(),
+            place,
+            phase: record.ended,
+            as_write,
+        };
 
         match next.change {
             // No write may be stored after a truncation that has followed it.
@@ -129,6 +150,7 @@ impl Order {
             writers: Vec::new(),
             place: Place::Fixed,
             phase: record.began,
+            as_write: None,
         };
         self.take_in(&mut content, places);
         if !content.writers.is_empty() {

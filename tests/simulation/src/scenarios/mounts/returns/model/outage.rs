@@ -71,7 +71,7 @@ impl Outage {
         };
         for (_, lost) in unsent[first_lost..].iter().filter(|(_, it)| it.place != Place::None) {
             let conflicts = outage.conflicts(lost, order, progress);
-            outage.lose(lost, if conflicts { Invariant::NoUndoing } else { Invariant::Order });
+            outage.lose(lost, order, if conflicts { Invariant::NoUndoing } else { Invariant::Order });
         }
 
         if history.trouble == Trouble::SessionEnd {
@@ -142,7 +142,7 @@ impl Outage {
         }
     }
 
-    fn lose(&mut self, lost: &Acknowledged, reason: Invariant) {
+    fn lose(&mut self, lost: &Acknowledged, order: &Order, reason: Invariant) {
         self.has_loss = true;
         self.damaged.extend(lost.change.inodes());
         self.blocked.insert(lost.user, Certainty::Yes);
@@ -152,9 +152,12 @@ impl Outage {
 
         lost.change.inodes().into_iter().for_each(|id| _ = self.reasons.entry(id).or_insert(reason));
 
+        // A file that keeps another name is not removed.
+        let is_removed = |file: &Id| !order.has_name(*file);
         self.broken.extend(match lost.change {
-            Change::Create(entry, _) | Change::Remove(entry) => Some(entry.inode),
-            Change::Rename { replaced, .. } => replaced,
+            Change::Create(entry, _) => Some(entry.inode),
+            Change::Remove(entry) => Some(entry.inode).filter(is_removed),
+            Change::Rename { replaced, .. } => replaced.filter(is_removed),
             Change::Mode(file, _) | Change::Content(file, _) => Some(file),
             Change::Link(_) | Change::Tag(..) | Change::Time(..) => None,
         });
@@ -179,8 +182,9 @@ impl Outage {
 
     /// Returns whether the write is stored.
     fn store_open_write(&mut self, order: &Order, position: usize, progress: Progress) -> bool {
-        let change = &order.changes[position].change;
+        let Acknowledged { change, as_write, .. } = &order.changes[position];
         let file = change.inodes()[0];
+        let change = as_write.as_ref().filter(|_| progress.keeps_offsets(order, file)).unwrap_or(change);
         if self.broken.contains(&file) {
             self.reasons.entry(file).or_insert(Invariant::NoBuildingOnLoss);
             return false;
