@@ -24,7 +24,7 @@ fn checksums(criterion: &mut Criterion) {
 }
 
 fn frames(criterion: &mut Criterion) {
-    let append = Append { offset: 1 << 20, crcs: vec![7; 17] };
+    let append = Append { offset: 1 << 20, crcs: vec![7; 17], ..Append::default() };
     let request = Request { kind: Some(request::Kind::Append(append)), trace_id: 7 };
     let head = frame::encode_head(&request, 1 << 20).expect("a head");
     criterion.bench_function("encode an append's head", |bench| {
