@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use cairn_metadata::store::{Found, Store, StoreError, Table, Txn, View, Visit};
 use cairn_metadata::{key, records};
+use prost::Message;
 
 use super::Upcoming;
 use super::window::Window;
@@ -74,6 +75,15 @@ impl View for Rehearsal<'_> {
         if self.is_own_session(table, key) {
             // An entry that is not applied yet may open the session. Without a record, the command would read nothing.
             found(&self.view.get(table, key)?.unwrap_or_default());
+            return Ok(());
+        }
+        if table == Table::Meta
+            && key.is_empty()
+            && let Some(mut meta) = records::meta(self.view)?
+        {
+            // Each command may end a session that is only assumed.
+            meta.sessions += self.command.batch.commands.len() as u64;
+            found(&meta.encode_to_vec());
             return Ok(());
         }
         self.view.get_with(table, key, found)

@@ -76,8 +76,7 @@ pub(crate) fn end(batch: &mut Batch, id: u64) -> ApplyResult<outcome::Result> {
     open::close_all_of(batch, id)?;
     repeated_call::forget(batch, id, 0..u64::MAX)?;
     batch.remove(Table::Session, &key::one(id));
-    // The namenode's read-ahead also ends sessions whose opening it has only assumed, and which are not counted.
-    batch.meta.sessions = batch.meta.sessions.saturating_sub(1);
+    batch.meta.sessions -= 1;
     batch.meta.confined_sessions -= u64::from(!record.subdir.is_empty());
     Ok(NOTHING)
 }
