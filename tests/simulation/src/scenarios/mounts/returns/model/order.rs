@@ -130,6 +130,10 @@ impl Order {
             Change::Content(..) if place != Place::None => self.take_in(&mut next, &[Place::None]),
             // The old content must not be left with the time of the new one.
             Change::Time(file, _) => self.place_content(record, file, &[Place::None]),
+            // Nor its name with a part of the new one.
+            Change::Rename { from, replaced: Some(_), .. } => {
+                self.place_content(record, from.inode, &[Place::None]);
+            }
             _ => {}
         }
         self.changes.push(next);

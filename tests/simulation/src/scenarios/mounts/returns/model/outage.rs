@@ -58,8 +58,8 @@ impl Outage {
             all.partition(|(position, _)| progress.includes(order, *position));
 
         sent.iter().for_each(|(_, it)| outage.tree.apply(&it.change, Time::BeforeReturn));
-        outage.forget_times_of_syncs(history, order);
         outage.run_other_client(history);
+        outage.doubt_syncs(history, order);
         outage.synced_bytes = outage.tree.bytes();
 
         let first_lost = match history.trouble {
@@ -99,13 +99,17 @@ impl Outage {
         outage
     }
 
-    /// The commit of an `fsync` may be only on record at the datanodes, and reach the leader after the return.
-    fn forget_times_of_syncs(&mut self, history: &History, order: &Order) {
+    /// The commit of an `fsync` may be only on record at the datanodes, and reach the leader after the return. If the session has
+    /// ended, the mount does not learn whether the leader has recovered the record.
+    fn doubt_syncs(&mut self, history: &History, order: &Order) {
         let syncs = history.own.iter().filter(|record| record.call == Call::Sync && record.is_acknowledged());
         for file in syncs.filter_map(|record| order.client.file(record.slot)) {
             let inode = self.tree.inode(file);
             if inode.mtime == Time::BeforeReturn {
                 inode.mtime = Time::Unknown;
+            }
+            if history.trouble == Trouble::SessionEnd {
+                self.damaged.insert(file);
             }
         }
     }
