@@ -196,9 +196,7 @@ impl Opens {
         let asked = Instant::now();
         let file = self.cluster.open_handle(inode).await?;
         if wanted.writable {
-            // Here, because a refusal at the close would lose the writes.
-            self.cluster.wait_for_late_changes().await?;
-            self.losses.check_unblocked(caller)?;
+            self.check_writer(caller).await?;
         }
         // After the descriptor exists, which notices later losses itself.
         let ended = match self.losses.check_loss(inode, wanted.call()).await {
@@ -231,6 +229,11 @@ impl Opens {
         }
         let has_refused_holes =
             wanted.readable && wanted.writable && Box::pin(has_refused_holes(&file)).await;
+
+        // Any of these steps may have waited through an outage. A truncation has had this check as a change.
+        if wanted.writable && !wanted.truncate {
+            self.check_writer(caller).await?;
+        }
         self.losses.end_loss(inode, ended);
 
         // Decide about the pages.
@@ -244,6 +247,12 @@ impl Opens {
             opened.flags &= !KEEP_CACHE;
         }
         Ok(opened)
+    }
+
+    /// Refuses a blocked user at the open, because a refusal at the close would lose the writes.
+    async fn check_writer(&self, caller: Caller) -> Result<()> {
+        self.cluster.wait_for_late_changes().await?;
+        self.losses.check_unblocked(caller)
     }
 
     /// Returns a descriptor of a file with lost writes that is good only for `fstat`, for which Ganesha opens a file.

@@ -53,9 +53,9 @@ impl Cluster {
         self.losses().unblock(user);
     }
 
-    /// Waits until it is known which changes from before the last lapse are lost.
+    /// Waits until it is known which changes are lost with the last lapse, or with the end of the session.
     pub async fn wait_for_late_changes(&self) -> Result<()> {
-        self.client.namespace.delegations.wait_for_late_ops().await
+        self.client.namespace.delegations.wait_until_losses_are_known().await
     }
 
     /// Returns the files and directories that would lose acknowledged changes if the client ended now. Some may be repeated.

@@ -176,8 +176,15 @@ impl Delegations {
     }
 
     /// Waits until [`Delegations::has_late_ops`] is false.
-    pub(crate) async fn wait_for_late_ops(&self) -> Result<()> {
+    pub(super) async fn wait_for_late_ops(&self) -> Result<()> {
         let until = self.lock().last_contested;
         self.wait_until(until).await
+    }
+
+    /// Waits until the users of all changes that an outage has cost are blocked.
+    pub(crate) async fn wait_until_losses_are_known(&self) -> Result<()> {
+        // An answered query is no proof of the session: the leader also answers those of one that has ended.
+        self.wait_while(&self.done, "the session is not renewed", State::is_fenced).await?;
+        self.wait_for_late_ops().await
     }
 }

@@ -64,7 +64,7 @@ pub async fn nobody_builds_on_what_a_session_has_lost(stage: &Stage) -> Outcome 
 async fn long_programs(stage: &Stage, trouble: Trouble) -> Outcome {
     let mut random = Random::new(stage.seed, &format!("long programs with {trouble:?}"));
     let cases = (0..LONG_PROGRAMS).map(|_| Case::long(&mut random, trouble));
-    outage(stage, cases.chain([Case::emptied_log()]).collect(), trouble).await
+    outage(stage, cases.chain([Case::emptied_log(), Case::waiting_open()]).collect(), trouble).await
 }
 
 async fn outage(stage: &Stage, cases: Vec<Case>, trouble: Trouble) -> Outcome {

@@ -267,6 +267,19 @@ impl Case {
         }
     }
 
+    /// An `open` waits through the outage for its path, and the leader answers that before the changes of its user.
+    pub fn waiting_open() -> Case {
+        Case {
+            own: vec![Step::new(Append, &LOG), Step::new(Symlink, &LOG), Step::new(Append, &DOC)],
+            other: Vec::new(),
+            // Right before the last `open`, when the leases on its path have run out.
+            cut: Cut { calls: 6, pause_ms: 400 },
+            top: Top::Shared,
+            is_suspended: false,
+            ..Case::short(0)
+        }
+    }
+
     /// Returns the steps of the silent mount, without its probes.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.own.iter().chain(&self.waiting).chain(&self.later)
