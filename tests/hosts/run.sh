@@ -38,12 +38,16 @@ if [ ! -d "$image" ]; then
     mv "$image.new" "$image"
 fi
 
-# build_release COMMIT
+# build_release COMMIT: makes $built/COMMIT/COMMIT.deb.
 build_release() {
-    [ ! -e "$built/$1.deb" ] || return 0
-    mkdir -p "$built/$1"
-    git -C "$checkout" archive "$1" | tar -xmC "$built/$1"
-    env -u CARGO_TARGET_DIR "$built/$1/deploy/debian/build.sh" --fast --output "$built/$1.deb" >&2
+    local tree=$built/$1 made
+    [ ! -e "$tree/$1.deb" ] || return 0
+
+    mkdir -p "$tree"
+    git -C "$checkout" archive "$1" | tar -xmC "$tree"
+    # Each release names its package itself, and prints the path.
+    made=$(cd "$tree" && env -u CARGO_TARGET_DIR deploy/debian/build.sh --fast --output "$tree" | tail -n 1)
+    mv "$made" "$tree/$1.deb"
 }
 
 # run_scenario NAME [RELEASED_PACKAGE]
@@ -66,7 +70,7 @@ for name; do
     else
         for commit in $releases; do
             build_release "$commit"
-            run_scenario "$name" "$built/$commit.deb"
+            run_scenario "$name" "$built/$commit/$commit.deb"
         done
     fi
 done
