@@ -199,7 +199,7 @@ install-deny:
 install-test-tools: install-lints install-deny
     just apt acl attr chromium cpio curl debootstrap default-jdk-headless dpkg-dev e2fsprogs faketime fio fuse3 git iproute2 \
         libnfs-utils logrotate nfs-ganesha nfs-ganesha-vfs samba samba-vfs-modules smbclient \
-        kmod krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone rsync sqlite3 stress-ng \
+        kmod krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone restic rsync sqlite3 stress-ng \
         qemu-system-x86 systemd-container vim xfsprogs xz-utils
     cargo install --locked cargo-deb cargo-nextest cargo-semver-checks fsx pjdfstest
 

@@ -119,5 +119,5 @@ reboot_hosts() {
 
 remove_hosts() {
     end_hosts KILL $(ls "$hosts")
-    rmdir "$group"
+    [ ! -d "$group" ] || rmdir "$group"
 }

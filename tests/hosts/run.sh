@@ -1,6 +1,6 @@
 #!/bin/bash
 # run.sh [SCENARIO...]: tests the package on booted Debian hosts; without arguments, all of scenarios/.
-# Needs root, loop devices, debootstrap, xfsprogs and dpkg-dev. What these variables do not name is built below target/hosts/:
+# Needs root, loop devices, debootstrap, xfsprogs, dpkg-dev and restic. What these variables do not name is built below target/hosts/:
 #   CAIRN_HOSTS_IMAGE    a root directory from debootstrap, with the `packages` below
 #   CAIRN_DEB            the package of this tree
 #   CAIRN_RELEASED_DEB   the package to upgrade from; else that of each release since 0.2.0, whose build needs cargo-deb

@@ -1,10 +1,6 @@
 # The backup to a bucket of docs/backup.md. The bucket is in a second cluster on the same host.
 
-if ! restic=$(command -v restic); then
-    echo "restic.sh: skipped, since restic is not installed" >&2
-    [ "${CI:-}" != true ]
-    exit
-fi
+restic=$(command -v restic) || { echo "restic.sh: restic is not installed" >&2; exit 2; }
 
 # documented WORDS: prints the block of commands that contains the words, for a directory with a space in its name.
 documented() {
