@@ -294,3 +294,28 @@ fn numbers_select_nothing_that_a_user_could_not_have_removed() {
     assert_eq!(steps(cluster, names.clone(), in_place), (0, vec![ErrorCode::Stale]));
     assert_eq!(steps(cluster, names, Op::PurgeRemoved), (0, vec![]));
 }
+
+/// A selection compares the dates of different pages, and would miss files that seem to have gone before their own removal began.
+#[test]
+fn the_dates_of_a_listing_do_not_move_between_its_pages() {
+    for step_ns in [-1, 1, -60 * MINUTE, 60 * MINUTE] {
+        let tree = ["d/", "d/a", "d/b", "d/c", "d/e/", "d/e/f", "d/e/g", "d/e/h", "d/e/i", "d/z"];
+        let cluster = &mut with_old(&tree);
+        remove_as(cluster, 1, &tree);
+        let names = RemovedNames { each_name: true, ..below("/d") };
+        let steady = list(cluster, names.clone()).removals;
+
+        let answered = cluster.query(query::Op::ListRemoved(names.clone())).unwrap();
+        let answer::Result::Removals(first) = answered else { panic!("{answered:?}") };
+        assert!(first.next.is_some());
+
+        let log_time_ns = cluster.time_ns + SECOND;
+        let entry =
+            CommandBatch { time_ns: log_time_ns + step_ns, log_time_ns: Some(log_time_ns), commands: vec![] };
+        cluster.store.write(Durability::Applied, &mut |txn| crate::apply(txn, &entry).map(drop)).unwrap();
+
+        let rest = list(cluster, RemovedNames { cursor: first.next, ..names.clone() });
+        assert_eq!([first.removals, rest.removals].concat(), steady, "a step of {step_ns} ns");
+        assert_eq!(list(cluster, names).removals[0].last_ns, steady[0].last_ns + step_ns, "a new listing");
+    }
+}

@@ -18,13 +18,18 @@ use crate::{records, time};
 
 /// Returns a page of removals.
 pub(crate) fn list(view: &dyn View, cred: &Cred, request: &RemovedNames) -> ApplyResult<answer::Result> {
-    let meta = records::meta(view)?.unwrap_or_default();
+    let RemovedCursor { mut path, mut trees, date_offset_ns, .. } =
+        request.cursor.clone().unwrap_or_default();
+    trees.truncate(MAX_PATH);
+
+    // Each log entry moves the dates a little, and a selection compares those of different pages.
+    let mut meta = records::meta(view)?.unwrap_or_default();
+    meta.date_offset_ns = date_offset_ns.unwrap_or(meta.date_offset_ns);
+
     let (mut entries, next) = table::select(view, cred, request)?;
     let listed = table::path_of(&components(&request.path)?);
     entries.retain(|entry| request.each_name || entry.returns_with(&listed));
 
-    let RemovedCursor { mut path, mut trees, .. } = request.cursor.clone().unwrap_or_default();
-    trees.truncate(MAX_PATH);
     let mut parts = Vec::with_capacity(entries.len());
     for entry in &entries {
         let record = &entry.record;
@@ -63,7 +68,8 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &RemovedNames) -> Appl
         });
     }
 
-    let next = next.map(|cursor| RemovedCursor { path, trees, ..cursor });
+    let date_offset_ns = Some(meta.date_offset_ns);
+    let next = next.map(|cursor| RemovedCursor { path, trees, date_offset_ns, ..cursor });
     let removals = if request.each_name { parts } else { sums::joined(parts) };
     Ok(answer::Result::Removals(RemovalList { removals, next, horizon: horizon(&meta) }))
 }
