@@ -6,10 +6,10 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Authority, ChangeAuthority, Holder, Token, outcome};
-use cairn_proto::limits::LEVEL_0_2;
 use prost::Message;
 
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::LEVEL_0_2;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{events, records, require_level};

@@ -5,10 +5,10 @@
 //! a chunk that died after the first of them, and was allocated before the newest, is taken to be in one.
 
 use cairn_proto::fs::{Event, EventKind, RecordBackup, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{BackupHold, Chunk, Meta};
 
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::store::StoreError;
 use crate::txn::batch::Batch;
 use crate::{events, records, require_level, schedule, settings};

@@ -4,10 +4,10 @@
 //! as dead does not die once more. So leaders can repeat their observations without a trace.
 
 use cairn_proto::fs::{Event, EventKind, EventList, ListEvents, RecordEvents, answer, outcome};
-use cairn_proto::limits::{EVENTS, LEVEL_0_2};
 use cairn_proto::store::{EventLog, SilentDatanode};
 
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::{EVENTS, LEVEL_0_2};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{records, time};

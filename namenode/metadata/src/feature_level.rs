@@ -1,8 +1,9 @@
 //! What depends on the cluster's feature level in all areas.
 
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode, units};
+
+use crate::levels::LEVEL_0_4;
 
 /// Refuses a command below its feature level, where a namenode of an earlier version would refuse it.
 pub fn require_level(meta: &Meta, level: u32) -> Result<(), Error> {

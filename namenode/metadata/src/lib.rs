@@ -19,6 +19,7 @@ mod error;
 pub mod events;
 mod feature_level;
 pub mod key;
+pub mod levels;
 pub mod memory;
 mod namespace;
 pub mod owners;

@@ -8,11 +8,12 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AcceptRestore, ChunkState, Cred, Event, EventKind, SettleChunk, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, MAX_CHUNK_SIZE};
+use cairn_proto::limits::MAX_CHUNK_SIZE;
 use cairn_proto::store::{Meta, Restore};
 
 use crate::data::chunk_index;
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::{LEVEL_0_2, LEVEL_0_4};
 use crate::snapshot::copy_on_write;
 use crate::store::{StoreError, Table, Txn, View};
 use crate::txn::batch::Batch;

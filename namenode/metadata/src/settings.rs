@@ -4,13 +4,13 @@ use cairn_proto::capability::RANGES_SETTING;
 use cairn_proto::fs::{
     ChangeSetting, Cred, Event, EventKind, ListSettings, Setting, SettingInfo, SettingList, answer, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::store::Meta;
 use cairn_proto::trash::{MAX_NAMES_SETTING, MIN_AGE_SETTING, UNLINKS_SETTING};
 use cairn_proto::{Error, ErrorCode};
 
 use crate::error::{ApplyResult, NOTHING};
 use crate::events;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use crate::records;
 use crate::store::{StoreError, View};
 use crate::txn::batch::Batch;

@@ -4,8 +4,9 @@
 //! of the trash, holds and recorded calls. The *date* follows the leader's clock, and is what users see: on files,
 //! snapshots, backups and events. Below feature level 12 the two are equal.
 
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::store::{ClockSetBack, Meta, Snapshot};
+
+use crate::levels::LEVEL_0_4;
 
 /// The date waits for a clock that is behind by at most this, as that of the next leader often is.
 const MAX_WAIT_NS: i64 = 1_000_000_000;
@@ -49,7 +50,7 @@ pub(crate) fn earliest_date_since(meta: &Meta, seq: u64, snapshot: &Snapshot) ->
 
 #[cfg(test)]
 mod tests {
-    use cairn_proto::limits::LEVEL_0_3;
+    use crate::levels::LEVEL_0_3;
 
     use super::*;
 

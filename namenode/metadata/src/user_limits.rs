@@ -5,11 +5,12 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Cred, SetUserLimit, UserLimit, outcome};
-use cairn_proto::limits::{LEVEL_0_2, MAX_USER_LIMITS, MIN_USER_BYTES_PER_SECOND};
+use cairn_proto::limits::{MAX_USER_LIMITS, MIN_USER_BYTES_PER_SECOND};
 use cairn_proto::store::Meta;
 
 use crate::error::{ApplyResult, NOTHING};
 use crate::feature_level::size_text;
+use crate::levels::LEVEL_0_2;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{events, records, require_level};

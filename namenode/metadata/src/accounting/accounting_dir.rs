@@ -8,11 +8,11 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::FileKind;
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::store::Inode;
 
 use crate::accounting::removed_files;
 use crate::key;
+use crate::levels::LEVEL_0_3;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;

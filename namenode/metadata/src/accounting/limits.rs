@@ -1,13 +1,13 @@
 //! Limits on the names and bytes below a directory, and what exceeds them.
 
 use cairn_proto::fs::{FileKind, TreeUsage};
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::store::DirUsage;
 use cairn_proto::units::size;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
 use crate::accounting::{claims, dir_usage, portion};
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_4;
 use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;

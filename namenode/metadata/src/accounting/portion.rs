@@ -7,12 +7,12 @@
 //! From feature level 12 on, only clients of earlier releases ask for portions. [Reservations](reservation) share their records.
 
 use cairn_proto::fs::{ChangePortion, Cred, Portion, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::store::{DirUsage, HeldPortion, PortionPlaces, Portions};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
 use crate::accounting::{claims, limits, reservation};
 use crate::error::ApplyResult;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{confinement, key, records};

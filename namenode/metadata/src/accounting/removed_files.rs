@@ -4,11 +4,12 @@
 //! is written, when a client that has it open asks for room, or when the leader finds that it stays open.
 
 use cairn_proto::fs::{FileKind, TreeUsage, outcome};
-use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES};
+use cairn_proto::limits::MAX_CLOSED_INODES;
 use cairn_proto::store::Inode;
 
 use crate::accounting::{claims, dir_usage, limits, portion, usage};
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::LEVEL_0_3;
 use crate::namespace::open::LEADER;
 use crate::records;
 use crate::store::{StoreError, Table, View};

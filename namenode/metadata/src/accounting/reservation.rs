@@ -4,12 +4,13 @@
 //! not trust the session's count: each commit takes its growth from the record.
 
 use cairn_proto::fs::{Cred, FileClaim, Portion, ReserveQuota, outcome};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, MAX_CLAIMS, MAX_CLOSED_INODES};
+use cairn_proto::limits::{MAX_CLAIMS, MAX_CLOSED_INODES};
 use cairn_proto::store::HeldPortion;
 use cairn_proto::{DelegationConflict, ErrorCode};
 
 use crate::accounting::{claims, limits, portion, removed_files};
 use crate::error::{ApplyResult, split_error};
+use crate::levels::{LEVEL_0_3, LEVEL_0_4};
 use crate::namespace::permission::{WRITE, require_content};
 use crate::require_level;
 use crate::store::StoreError;

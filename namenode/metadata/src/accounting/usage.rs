@@ -11,11 +11,12 @@ use std::collections::btree_map::Entry;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{Cred, FileCommit, FileKind};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, MAX_OVERDRAFT};
+use cairn_proto::limits::MAX_OVERDRAFT;
 use cairn_proto::store::DirUsage;
 
 use crate::accounting::{accounting_dir, dir_usage, limits, portion, reservation};
 use crate::error::ApplyResult;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
 use crate::namespace::system_dirs;
 use crate::records::{self, InodeRef};
 use crate::sessions::delegation;

@@ -10,13 +10,14 @@ use cairn_proto::fs::{
     FileCommit, FileKind, Lateness, Link, Mkdir, Mknod, NodeRef, Outcome, RecoveredFile, RemoveXattr,
     ReturnDelegations, Rmdir, SetAttr, SetXattr, Symlink, Unlink, file_commit, outcome,
 };
-use cairn_proto::limits::{COMMIT_RECORDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_5, MAX_DELEGATED_OPS};
+use cairn_proto::limits::MAX_DELEGATED_OPS;
 use cairn_proto::store::Session;
 use prost::Message;
 
 use crate::accounting::portion;
 use crate::apply::{late_ops, late_ops_0_5, operation};
 use crate::error::{ApplyResult, NOTHING, refusal};
+use crate::levels::{COMMIT_RECORDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_5};
 use crate::namespace::resolve::node_ref;
 use crate::sessions::{delegation, revocation};
 use crate::store::Table;

@@ -9,9 +9,7 @@ mod transaction;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Command, CommandBatch, Cred, FileKind, InitializeCluster, Outcome, outcome};
-use cairn_proto::limits::{
-    CHUNK_SIZE, DEFAULT_REPLICATION, LEVEL_0_2, LEVEL_0_3, MAX_CHUNK_SIZE, MAX_REPLICATION,
-};
+use cairn_proto::limits::{CHUNK_SIZE, DEFAULT_REPLICATION, MAX_CHUNK_SIZE, MAX_REPLICATION};
 use cairn_proto::store::Inode;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
@@ -20,6 +18,7 @@ use crate::accounting::{dir_usage, removed_files};
 use crate::confinement::{self, Confinement};
 use crate::data::{backlog, chunk, chunk_index, classes, compact, datanode, forgetting, policy, stripe};
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::namespace::open;
 use crate::sessions::session::{self, DedupResult};
 use crate::sessions::{delegation, repeated_call, revocation};

@@ -7,13 +7,14 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     CommitOutcome, Cred, ExpectedInode, Outcome, Transaction, TransactionDone, file_outcome, outcome,
 };
-use cairn_proto::limits::{MAX_TRANSACTION, TRANSACTIONS};
+use cairn_proto::limits::MAX_TRANSACTION;
 use cairn_proto::{Error, ErrorCode, path};
 
 use crate::accounting::usage;
 use crate::apply::operation;
 use crate::confinement;
 use crate::error::ApplyResult;
+use crate::levels::TRANSACTIONS;
 use crate::namespace::inode::child;
 use crate::namespace::resolve::{node_ref, resolve, resolve_place};
 use crate::txn::batch::Batch;

@@ -3,11 +3,11 @@
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{Cred, FileKind};
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::snapshot::parts;
 use cairn_proto::store::Inode;
 
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_3;
 use crate::namespace::permission::{SEARCH, permits};
 use crate::snapshot::view::SnapshotView;
 use crate::snapshot::{membership, slots};

@@ -4,12 +4,13 @@ use cairn_proto::fs::{
     AddReplica, AllocateChunk, ChunkAllocated, ChunkInfo, ChunkState, MarkReplicaForDeletion, PurgeChunk,
     ReplicaDeleted, ReplicaInfo, SealChunk, SetChunkDigest, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, MAX_CHUNK_SIZE, MAX_REPLICATION};
+use cairn_proto::limits::{MAX_CHUNK_SIZE, MAX_REPLICATION};
 use cairn_proto::store::Chunk;
 use cairn_proto::{ErrorCode, fs};
 
 use crate::data::{classes, policy, stripe, tail};
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::LEVEL_0_2;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};

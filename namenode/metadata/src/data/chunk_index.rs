@@ -10,12 +10,12 @@ use std::ops::ControlFlow;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{ChunkState, outcome};
 use cairn_proto::inventory;
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, ChunkIndex, Meta, PolicyState};
 
 use crate::data::stripe::{is_parity, needs_stripe, parts, wanted_replicas};
 use crate::data::{aging, classes};
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::LEVEL_0_2;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};

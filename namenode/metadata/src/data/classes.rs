@@ -2,12 +2,12 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{ChunkState, Classes, RecordClasses, Tiering, outcome};
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::{Chunk, ReplicaClass};
 
 use crate::data::stripe;
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::LEVEL_0_4;
 use crate::store::Table;
 use crate::txn::batch::Batch;
 use crate::{key, records, require_level};

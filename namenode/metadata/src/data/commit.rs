@@ -5,7 +5,7 @@ use cairn_proto::fs::{
     Attr, CommitExtents, CommitMode, CommitOutcome, Cred, Extent, FileCommit, FileOutcome, file_commit,
     file_outcome, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, MAX_COMMIT_EXTENTS, MAX_FILE_SIZE, WRITER_LOCKS};
+use cairn_proto::limits::{MAX_COMMIT_EXTENTS, MAX_FILE_SIZE};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::store::Inode;
 
@@ -13,6 +13,7 @@ use crate::accounting::{removed_files, usage};
 use crate::confinement;
 use crate::data::{chunk, extents, overwrite_mark, policy, tail, tiers};
 use crate::error::{ApplyError, ApplyResult, split_error};
+use crate::levels::{LEVEL_0_2, WRITER_LOCKS};
 use crate::namespace::create;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, require_content};
 use crate::owners::limits::OwnerLimits;

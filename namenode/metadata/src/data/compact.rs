@@ -11,12 +11,13 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     BeginCompaction, ChunkAllocated, ChunkPiece, ChunkState, Extent, ExtentsSwapped, SwapExtents, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_REPLICATION};
+use cairn_proto::limits::MAX_REPLICATION;
 use cairn_proto::store::{Chunk, Inode};
 
 use crate::accounting::usage;
 use crate::data::{chunk, classes, extents, policy, spans};
 use crate::error::ApplyResult;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::records::{self, InodeRef};
 use crate::snapshot::{coverage, kept_refs};
 use crate::store::{StoreError, Table, View};

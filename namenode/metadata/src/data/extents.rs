@@ -10,7 +10,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::Extent;
-use cairn_proto::limits::{LEVEL_0_2, MAX_FILE_SIZE};
+use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::store::{ExtentTail, Inode};
 use prost::Message;
 
@@ -18,6 +18,7 @@ use crate::data::spans::{self, Range};
 use crate::data::{backlog, chunk, policy};
 use crate::error::ApplyResult;
 use crate::key::{self, Key};
+use crate::levels::LEVEL_0_2;
 use crate::records;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -166,7 +167,7 @@ pub(crate) fn overwrite(
     start: u64,
     end: u64,
 ) -> ApplyResult<()> {
-    if start < end.min(inode.size) && batch.meta.feature_level >= cairn_proto::limits::LEVEL_0_2 {
+    if start < end.min(inode.size) && batch.meta.feature_level >= crate::levels::LEVEL_0_2 {
         inode.overwrites += 1;
         crate::namespace::xattr::outdate_object_record(batch, id)?;
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use cairn_proto::fs::{ChunkState, DatanodeForgotten, Event, EventKind, ForgetDatanode, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_6};
+use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::store::Chunk;
 use cairn_proto::{ErrorCode, datanode_name};
 
 use crate::backup_hold::Hold;
 use crate::data::{classes, live_pieces};
 use crate::error::ApplyResult;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::snapshot::coverage;
 use crate::store::{StoreError, Table};
 use crate::trash::membership::Membership;

@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::FileCommit;
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::store::{Inode, Session};
 
+use crate::levels::LEVEL_0_3;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkState, Extent, ReviewPolicy, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, LEVEL_0_5, SHARED_CHUNKS};
 use cairn_proto::store::{Chunk, ChunkShare, Inode, PolicyState, Relabeling, Tier};
 
 use crate::data::tiers::{self, Demand};
 use crate::data::{backlog, extents, tier_review};
 use crate::error::{ApplyResult, NOTHING};
 use crate::key;
+use crate::levels::{LEVEL_0_2, LEVEL_0_4, LEVEL_0_5, SHARED_CHUNKS};
 use crate::records::{self, InodeRef};
 use crate::snapshot::copy_on_write;
 use crate::store::{StoreError, Table, View};

@@ -5,13 +5,14 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, ClearRange, CloneRange, Cred, Extent, RangeDone, clone_range, outcome};
-use cairn_proto::limits::{LEVEL_0_5, MAX_FILE_SIZE};
+use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::parts;
 use cairn_proto::store::Inode;
 
 use crate::data::commit::{content_of, written};
 use crate::data::{extents, overwrite_mark, policy};
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_5;
 use crate::namespace::create;
 use crate::namespace::permission::{READ, WRITE};
 use crate::owners::limits::OwnerLimits;

@@ -11,12 +11,12 @@ use cairn_proto::fs::{
     BeginStripe, ChunkAllocated, ChunkState, DissolveStripe, FormStripe, PlacedPart, ReplicaInfo, StripeInfo,
     StripePart, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{Chunk, Datanode, Stripe};
 use cairn_proto::{Error, ErrorCode};
 
 use crate::data::{chunk, classes};
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::records;
 use crate::store::{StoreError, View};
 use crate::txn::batch::Batch;

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkState, CommitMode, Cred, Extent, FileCommit, NodeRef};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{Chunk, Dentry, Inode, Tail};
 use cairn_proto::{DelegationConflict, ROOT_INODE};
 
@@ -16,6 +15,7 @@ use crate::accounting::{dir_usage, limits, usage};
 use crate::data::commit;
 use crate::error::{ApplyError, ApplyResult};
 use crate::key;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::namespace::resolve::{path_of, resolve};
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};

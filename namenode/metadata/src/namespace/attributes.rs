@@ -4,13 +4,14 @@ use cairn_proto::ErrorCode;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{Cred, FileKind, SetAttr, SetReplication, Tiering, outcome};
 use cairn_proto::inode_rules::{acl_after_chmod, is_outsider, mode_after_chown, new_atime, new_mtime};
-use cairn_proto::limits::{CODINGS, LEVEL_0_4, MAX_FILE_SIZE, MAX_REPLICATION};
+use cairn_proto::limits::{MAX_FILE_SIZE, MAX_REPLICATION};
 
 use crate::accounting::usage;
 use crate::data::extents;
 use crate::data::policy::{self, Policy};
 use crate::data::{tail, tiers};
 use crate::error::ApplyResult;
+use crate::levels::{CODINGS, LEVEL_0_4};
 use crate::namespace::open::rights_of_open;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, require, require_owner};
 use crate::namespace::resolve::resolve;

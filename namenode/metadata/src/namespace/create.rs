@@ -5,10 +5,7 @@ use cairn_proto::fs::{
     Attr, CreateFile, Created, Cred, FileKind, Mkdir, Mknod, NodeRef, Symlink, Tiering, outcome,
 };
 use cairn_proto::inode_rules::{self, NewInode, Parent, SETGID, in_group, is_outsider};
-use cairn_proto::limits::{
-    BLOCK_SIZES, DIRECTORY_GID, LEVEL_0_2, LEVEL_0_4, MAX_PATH, MAX_REPLICATION, REPLACING_CREATES,
-    WRITER_LOCKS,
-};
+use cairn_proto::limits::{DIRECTORY_GID, MAX_PATH, MAX_REPLICATION};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, path};
 
@@ -17,6 +14,7 @@ use crate::data::extents;
 use crate::data::policy::Policy;
 use crate::data::tail;
 use crate::error::ApplyResult;
+use crate::levels::{BLOCK_SIZES, LEVEL_0_2, LEVEL_0_4, REPLACING_CREATES, WRITER_LOCKS};
 use crate::namespace::entry::{add_entry, remove_entry};
 use crate::namespace::inode::child;
 use crate::namespace::permission::{self, WRITE, require, require_add, require_remove};

@@ -3,12 +3,12 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, RemovalMode, RemoveTree, TreeRemoved, Unlink, outcome};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Trash;
 use cairn_proto::{Error, ErrorCode, path};
 
 use crate::accounting::dir_usage;
 use crate::error::{ApplyError, ApplyResult};
+use crate::levels::LEVEL_0_2;
 use crate::namespace::entry::remove_entry;
 use crate::namespace::link;
 use crate::namespace::permission::{WRITE, require_at, require_remove};

@@ -8,12 +8,13 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{self, outcome};
-use cairn_proto::limits::{MAX_CLOSED_INODES, OPEN_BY_QUERY};
+use cairn_proto::limits::MAX_CLOSED_INODES;
 use cairn_proto::snapshot::is_inside;
 
 use crate::accounting::removed_files;
 use crate::data::{backlog, extents, tail};
 use crate::error::{ApplyResult, NOTHING};
+use crate::levels::OPEN_BY_QUERY;
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
 use crate::snapshot::lookup;

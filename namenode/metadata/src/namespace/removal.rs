@@ -3,13 +3,13 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, KeptEntry, TreeRemoved};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Dentry, Inode};
 use cairn_proto::{ErrorCode, path};
 
 use crate::accounting::{dir_usage, usage};
 use crate::error::{ApplyError, ApplyResult};
 use crate::key;
+use crate::levels::LEVEL_0_2;
 use crate::namespace::entry::remove_entry;
 use crate::namespace::link;
 use crate::namespace::permission::{READ, SEARCH, STICKY, WRITE, permits, require, require_remove};

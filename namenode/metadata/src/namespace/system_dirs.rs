@@ -2,12 +2,12 @@
 //!
 //! Permissions cannot say that: users own their items and their uploads, and a mount acts as root.
 
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::store::DirUsage;
 use cairn_proto::{ErrorCode, session_name};
 
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_4;
 use crate::txn::batch::Batch;
 
 /// The directory of the S3 gateways, and that of their unfinished uploads.

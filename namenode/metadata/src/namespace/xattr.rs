@@ -4,12 +4,13 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, RemoveXattr, SetXattr, outcome};
 use cairn_proto::inode_rules::{can_have_xattr, check_xattr_mode, check_xattr_name, no_attribute};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, MAX_XATTR_VALUE};
+use cairn_proto::limits::MAX_XATTR_VALUE;
 use cairn_proto::trash::OPT_OUT_XATTR;
 use cairn_proto::{ErrorCode, path};
 
 use crate::error::{ApplyResult, NOTHING};
 use crate::key;
+use crate::levels::{LEVEL_0_3, LEVEL_0_4};
 use crate::namespace::acl::{self, List};
 use crate::namespace::permission::{WRITE, require_at, require_owner};
 use crate::namespace::resolve::resolve;

@@ -2,11 +2,12 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Cred, SetSchedule};
-use cairn_proto::limits::{LEVEL_0_5, MAX_SCHEDULE_KEEP};
+use cairn_proto::limits::MAX_SCHEDULE_KEEP;
 use cairn_proto::store::Schedule;
 
 use super::timing::interval_text;
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_5;
 use crate::namespace::resolve::resolve;
 use crate::snapshot::lock;
 use crate::txn::batch::Batch;

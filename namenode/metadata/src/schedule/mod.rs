@@ -12,13 +12,14 @@ use cairn_proto::fs::{
     Cred, Event, EventKind, FileKind, NodeRef, RemoveSnapshot, RunSchedule, ScheduleInfo, ScheduleList,
     ScheduledBackup, SetSchedule, answer, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
+use cairn_proto::limits::{MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
 use cairn_proto::sort::SharedSort;
 use cairn_proto::store::{Schedule, ScheduledSnapshot};
 use cairn_proto::{ErrorCode, path};
 
 use crate::accounting::dir_usage;
 use crate::error::{ApplyResult, NOTHING, split_error};
+use crate::levels::LEVEL_0_2;
 use crate::namespace::permission::require_owner;
 use crate::namespace::resolve::resolve;
 use crate::snapshot::lock;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, NodeRef};
-use cairn_proto::limits::COMMIT_RECORDS;
 
 use crate::accounting::dir_usage;
 use crate::error::ApplyError;
+use crate::levels::COMMIT_RECORDS;
 use crate::namespace::resolve::resolve;
 use crate::sessions::delegated_tree::children;
 use crate::store::{StoreError, Table, View};

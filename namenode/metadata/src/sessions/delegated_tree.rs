@@ -9,15 +9,14 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, DelegateTree, DelegatedTree, FileKind, outcome};
-use cairn_proto::limits::{
-    DELEGATED_TREES, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5, MAX_DELEGATED_TREE, MAX_REMOVED_TREE,
-};
+use cairn_proto::limits::{MAX_DELEGATED_TREE, MAX_REMOVED_TREE};
 use cairn_proto::store::{Dentry, Inode};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
 use crate::accounting::{dir_usage, limits};
 use crate::data::tail;
 use crate::error::ApplyResult;
+use crate::levels::{DELEGATED_TREES, LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use crate::namespace::permission::{READ, SEARCH, SETGID, SETUID, permits};
 use crate::namespace::system_dirs;
 use crate::sessions::{delegated_file, delegation, revocation};

@@ -20,12 +20,13 @@
 use cairn_proto::fs::{
     Cred, DelegatedTree, FileCommit, FileKind, InodesReserved, Outcome, ReserveInodes, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_RESERVED_INODES};
+use cairn_proto::limits::MAX_RESERVED_INODES;
 use cairn_proto::store::{Inode, InodeRange, Session};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
 use crate::accounting::{dir_usage, limits};
 use crate::error::{ApplyError, ApplyResult};
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::namespace::permission::SETGID;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};

@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{FileKind, GetLock, LockConflict, LockKind, LockMode, LockRange, SetLock, outcome};
-use cairn_proto::limits::{MAX_FILE_LOCKS, MAX_SESSION_LOCKS, WRITER_LOCKS};
+use cairn_proto::limits::{MAX_FILE_LOCKS, MAX_SESSION_LOCKS};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::store::{Inode, Locks};
 use cairn_proto::{ErrorCode, lock};
 
 use crate::data::tail;
 use crate::error::ApplyResult;
+use crate::levels::WRITER_LOCKS;
 use crate::sessions::delegation;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;

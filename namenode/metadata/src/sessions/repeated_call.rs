@@ -7,10 +7,11 @@
 use std::ops::{ControlFlow, Range};
 
 use cairn_proto::fs::{Command, Outcome, outcome};
-use cairn_proto::limits::{CALL_KEEP_SECONDS, LEVEL_0_2, MAX_KEPT_CALL_BYTES, REPEATED_CALLS};
+use cairn_proto::limits::{CALL_KEEP_SECONDS, MAX_KEPT_CALL_BYTES};
 use cairn_proto::store::OutcomeCall;
 use prost::Message;
 
+use crate::levels::{LEVEL_0_2, REPEATED_CALLS};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};

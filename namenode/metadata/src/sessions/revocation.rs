@@ -10,12 +10,13 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     Command, FileKind, LockMode, Outcome, RecoveredFile, Revocations, RevokeState, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6};
+use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::store::{Inode, RevokedDelegation, Session};
 
 use crate::accounting::portion;
 use crate::data::chunk;
 use crate::error::{ApplyResult, NOTHING, refusal};
+use crate::levels::LEVEL_0_5;
 use crate::namespace::open;
 use crate::sessions::lock;
 use crate::store::{StoreError, Table};

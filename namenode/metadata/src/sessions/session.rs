@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use cairn_proto::fs::{
     Command, ListSessions, OpenSession, Outcome, SessionInfo, SessionList, SessionOpened, answer, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_CLIENT_NAME};
+use cairn_proto::limits::MAX_CLIENT_NAME;
 use cairn_proto::store::Session;
 use cairn_proto::{Error, ErrorCode};
 
@@ -14,6 +14,7 @@ use crate::accounting::portion;
 use crate::confinement::Confinement;
 use crate::data::chunk;
 use crate::error::{ApplyResult, NOTHING, refusal};
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::namespace::open;
 use crate::sessions::{lock, repeated_call, revocation};
 use crate::store::{StoreError, Table, View};

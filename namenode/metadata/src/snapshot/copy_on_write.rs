@@ -7,11 +7,11 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::Extent;
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{ExtentTail, Inode};
 use prost::Message;
 
 use crate::data::chunk;
+use crate::levels::LEVEL_0_2;
 use crate::snapshot::{coverage, history_index, kept_refs};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;

@@ -12,9 +12,9 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::FileKind;
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::store::{Inode, Meta, Snapshot};
 
+use crate::levels::LEVEL_0_3;
 use crate::store::{Found, StoreError, Table, View, Visit};
 use crate::txn::batch::Batch;
 use crate::txn::coverage_cache::CoverageCache;

@@ -4,9 +4,8 @@
 
 use std::ops::ControlFlow;
 
-use cairn_proto::limits::LEVEL_0_2;
-
 use crate::key;
+use crate::levels::LEVEL_0_2;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 

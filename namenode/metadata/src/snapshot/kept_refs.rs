@@ -5,13 +5,13 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkPiece, Extent};
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::store::{ExtentTail, Inode, Meta};
 use prost::Message;
 
 use crate::data::policy::{self, Policy};
 use crate::data::tiers;
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_3;
 use crate::snapshot::copy_on_write;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;

@@ -9,13 +9,14 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, LockSnapshot, SnapshotLocks, outcome};
-use cairn_proto::limits::{LEVEL_0_5, MAX_SNAPSHOT_LOCK_MS};
+use cairn_proto::limits::MAX_SNAPSHOT_LOCK_MS;
 use cairn_proto::store::{Meta, Schedule, Snapshot};
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
 use super::{index, mirror, name};
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_5;
 use crate::records::{self, InodeRef};
 use crate::sessions::delegation;
 use crate::store::{StoreError, Table, View};

@@ -11,12 +11,13 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::change_mirror::Step;
 use cairn_proto::fs::{ChangeMirror, ClaimMirror, Cred, FileKind, Mirror, MirroredSnapshot, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_MIRRORS};
+use cairn_proto::limits::MAX_MIRRORS;
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::namespace::resolve::resolve_with_mirror;
 use crate::records::{self, InodeRef};
 use crate::sessions;

@@ -8,12 +8,12 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{FileKind, SnapshotPurged, outcome};
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::store::Snapshot;
 use prost::Message;
 
 use crate::accounting::accounting_dir;
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_3;
 use crate::snapshot::lineage::Lineage;
 use crate::snapshot::view::SnapshotView;
 use crate::snapshot::{copy_on_write, coverage, history_index, slots};

@@ -3,9 +3,9 @@
 //! Numbers of snapshots only grow, so slots come round again. A new snapshot skips the numbers whose slot is taken, or
 //! was until lately: a mount may still have inode numbers of the removed snapshot.
 
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::snapshot::MAX_SNAPSHOTS;
 
+use crate::levels::LEVEL_0_2;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};

@@ -4,9 +4,9 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     CloseInodes, FsckChunks, FsckFile, OpenInode, ReduceBacklogs, SealChunk, SetAttr, SetReplication, Unlink,
 };
-use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
+use crate::levels::LEVEL_0_2;
 
 impl TestCluster {
     /// Takes a step as the leader does, and returns its cost; `None`: no file has a backlog.

@@ -5,11 +5,11 @@ use cairn_proto::fs::{
     AcceptRestore, AddReplica, BeginCompaction, ChangeSetting, ChunkPiece, EventKind, MarkReplicaForDeletion,
     PurgeChunk, RecordBackup, SealChunk, SettleChunk, SwapExtents, Unlink,
 };
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Meta;
 
 use super::*;
 use crate::backup_hold::{DEFAULT_HOLD_MS, Hold};
+use crate::levels::LEVEL_0_2;
 use crate::{events, records, restore};
 
 const HOLD_NS: i64 = DEFAULT_HOLD_MS as i64 * 1_000_000;
@@ -193,7 +193,7 @@ fn a_restore_forgets_deletions_and_lets_open_chunks_grow() {
 #[test]
 fn a_purge_of_held_bytes_of_removed_files_breaks_the_hold_too() {
     let mut cluster = cluster();
-    cluster.upgrade(cairn_proto::limits::LEVEL_0_3);
+    cluster.upgrade(crate::levels::LEVEL_0_3);
     let chunk = write(&mut cluster, "removed");
     back_up(&mut cluster).unwrap();
     remove(&mut cluster, "removed");

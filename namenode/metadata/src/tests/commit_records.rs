@@ -7,12 +7,12 @@ use cairn_proto::fs::{
     CommitExtents, CommitRecord, DelegatedOp, ExpireSession, Extent, FileCommit, Mutation, RaiseFeatureLevel,
     file_commit,
 };
-use cairn_proto::limits::COMMIT_RECORDS;
 use prost::Message;
 
 use super::delegation::{DelegatedDir, inode};
 use super::*;
 use crate::commit_records::{recording_sessions, with_delegation_in};
+use crate::levels::COMMIT_RECORDS;
 
 /// A delegated directory `d` with the file `f`, and an open chunk.
 fn cluster() -> (DelegatedDir, u64, u64) {
@@ -95,7 +95,7 @@ fn only_commits_of_files_that_the_session_had_to_itself_count() {
 #[test]
 fn those_of_a_user_change_only_its_own_files() {
     let (mut dir, foreign, chunk) = cluster();
-    dir.cluster.upgrade(cairn_proto::limits::LEVEL_0_3);
+    dir.cluster.upgrade(crate::levels::LEVEL_0_3);
     let own = dir.create("own");
     let chown = cairn_proto::fs::SetAttr { at: inode(own), uid: Some(7), ..Default::default() };
     dir.cluster.run(Op::SetAttr(chown)).unwrap();

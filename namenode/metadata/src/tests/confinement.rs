@@ -6,13 +6,14 @@ mod traversal;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::query::Op as Ask;
 use cairn_proto::fs::{self, Command, Mutation, NodeRef, Query, answer, outcome};
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
+use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::path::by_inode;
 use cairn_proto::snapshot::number;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
 use super::{TestCluster, at, extent, opened};
 use crate::Confinement;
+use crate::levels::LEVEL_0_2;
 
 const SUBDIR: &str = "/teams/a";
 

@@ -2,9 +2,10 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{CloseInodes, ForgetDatanode, Link, PurgeTrash, RecordBackup, SealChunk, SetTrash};
-use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6};
+use cairn_proto::limits::LEVEL_0_6;
 
 use super::*;
+use crate::levels::LEVEL_0_5;
 
 pub(super) fn turn_trash_on(cluster: &mut TestCluster, level: u32) {
     cluster.upgrade(level);

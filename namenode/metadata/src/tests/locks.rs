@@ -119,7 +119,7 @@ fn the_locks_of_a_session_end_with_it() {
 #[test]
 fn a_successor_gets_the_locks_of_a_session_and_of_its_predecessors() {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(cairn_proto::limits::LEVEL_0_2);
+    cluster.upgrade(crate::levels::LEVEL_0_2);
     let file = cluster.create("f").unwrap().inode;
     assert!(cluster.lock(file, 1, Fcntl, range(0, 9, Exclusive)).unwrap());
     assert!(cluster.lock(file, 2, Flock, range(0, 0, Shared)).unwrap());

@@ -5,9 +5,9 @@ use cairn_proto::fs::{
     AtimeUpdate, CreateFile, GetXattr, Link, ListDirectory, ListXattr, RaiseFeatureLevel, Rename, RenameMode,
     Rmdir, SetAttr, SetXattr, Stat, Symlink, Unlink, UpdateAtimes, XattrMode, XattrNames,
 };
-use cairn_proto::limits::BLOCK_SIZES;
 
 use super::*;
+use crate::levels::BLOCK_SIZES;
 
 fn rename(cluster: &mut TestCluster, from: &str, to: &str, mode: RenameMode) -> Result<(), ErrorCode> {
     let request = Rename { from: at(from), to: at(to), mode: mode.into() };
@@ -207,7 +207,8 @@ fn a_setgid_directory_hands_its_group_down() {
 
 #[test]
 fn a_new_inode_can_ask_for_the_group_of_its_directory() {
-    use cairn_proto::limits::{DIRECTORY_GID, LEVEL_0_2};
+    use crate::levels::LEVEL_0_2;
+    use cairn_proto::limits::DIRECTORY_GID;
     let mut cluster = TestCluster::new();
     cluster.mkdir("d").unwrap();
     let request = SetAttr { at: at("d"), mode: Some(0o777), gid: Some(50), ..SetAttr::default() };

@@ -5,13 +5,14 @@ mod model;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{self, ListOwners, Owner, OwnerLimit, OwnerList, SetAttr, SetOwnerQuota};
-use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6};
+use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::owner_quota::Audit;
 use cairn_proto::store::{Inode, OwnerTotal};
 use cairn_proto::trash::{MIN_AGE_SETTING, UNLINKS_SETTING};
 use prost::Message;
 
 use super::*;
+use crate::levels::LEVEL_0_5;
 use crate::owners::{self, Record};
 use crate::{Confinement, key, records};
 

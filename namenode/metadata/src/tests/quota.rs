@@ -370,7 +370,7 @@ fn admitted_bytes_exceed_a_quota_only_up_to_the_maximum_overdraft() {
         ..FileCommit::default()
     };
     refused(cluster.commit_file(admitted(1..2)));
-    cluster.upgrade(cairn_proto::limits::LEVEL_0_3);
+    cluster.upgrade(crate::levels::LEVEL_0_3);
     cluster.cred.uid = 7;
     let end = 1 + cairn_proto::limits::MAX_OVERDRAFT / STEP;
     for first in (1..end).step_by(512) {

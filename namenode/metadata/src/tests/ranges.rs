@@ -3,10 +3,10 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     ClearRange, CloneRange, RaiseFeatureLevel, RangeDone, SealChunk, SetReplication, Unlink, clone_range,
 };
-use cairn_proto::limits::SHARED_CHUNKS;
 
 use super::*;
 use crate::data::ranges::MAX_EXTENTS;
+use crate::levels::SHARED_CHUNKS;
 
 fn range(result: Result<outcome::Result, Error>) -> Result<RangeDone, Error> {
     match result? {

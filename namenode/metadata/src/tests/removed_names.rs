@@ -7,11 +7,12 @@ mod selections;
 mod trees;
 
 use cairn_proto::fs::{self, RemovedNames, RestoreRemoved};
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
+use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::store::RemovedTotals;
 use cairn_proto::{ErrorCode, trash};
 
 use super::*;
+use crate::levels::{LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use crate::trash::selection::{Catalog, Contents, Reach, Selection, Step};
 use crate::trash::{REACH_NS, sums};
 

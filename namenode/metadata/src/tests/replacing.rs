@@ -3,9 +3,9 @@
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{CreateFile, CreateSnapshot, Created, Link, SetAttr, SetQuota, Symlink, outcome};
-use cairn_proto::limits::REPLACING_CREATES;
 
 use super::{TestCluster, at, root, user};
+use crate::levels::REPLACING_CREATES;
 
 fn replace(cluster: &mut TestCluster, path: &str) -> Result<Created, ErrorCode> {
     let (uid, gid) = (cluster.cred.uid, cluster.cred.gid);

@@ -5,9 +5,9 @@ use cairn_proto::fs::{
     CreateSnapshot, ListSchedules, ListSnapshots, RecordBackup, RemoveSnapshot, RenameSnapshot, Rmdir,
     RunSchedule, ScheduleInfo, ScheduledBackup, SetSchedule,
 };
-use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
+use crate::levels::LEVEL_0_2;
 
 const HOUR_MS: u64 = 3_600_000;
 const HOUR_NS: i64 = 3_600_000_000_000;

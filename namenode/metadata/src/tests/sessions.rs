@@ -1,9 +1,9 @@
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{ChunkState, CloseInodes, ExpireSession, OpenInode, RaiseFeatureLevel, Unlink};
-use cairn_proto::limits::OPEN_BY_QUERY;
 
 use super::*;
+use crate::levels::OPEN_BY_QUERY;
 
 #[test]
 fn a_repeated_request_gets_the_first_outcome_and_does_nothing() {

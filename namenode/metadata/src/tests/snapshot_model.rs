@@ -546,7 +546,7 @@ proptest! {
     #[test]
     fn backlogs_change_nothing_that_is_read(steps in prop::collection::vec(fragmenting_step(), 1..50)) {
         let (mut cluster, mut plain) = (latest_cluster(), TestCluster::new());
-        plain.upgrade(cairn_proto::limits::LEVEL_0_2 - 1);
+        plain.upgrade(crate::levels::LEVEL_0_2 - 1);
         cluster.skip_snapshots(MAX_SNAPSHOTS - 2);
         let [mut state, mut model] =
             [&mut cluster, &mut plain].map(|cluster| State { tail: (cluster.allocate(), 0), ..State::default() });

@@ -7,9 +7,10 @@ use cairn_proto::fs::{
     AddReplica, BeginStripe, CloseInodes, DissolveStripe, FormStripe, MarkReplicaForDeletion, PurgeChunk,
     RaiseFeatureLevel, SealChunk, SetChunkDigest, SetReplication, StripeReplica, Unlink,
 };
-use cairn_proto::limits::{CODINGS, FEATURE_LEVEL};
+use cairn_proto::limits::FEATURE_LEVEL;
 
 use super::*;
+use crate::levels::CODINGS;
 use crate::stripe::{needs_stripe, wanted_replicas};
 
 /// ec-2+1: the test cluster has three datanodes.

@@ -5,12 +5,12 @@ use cairn_proto::fs::{
     AllocateChunk, Attr, ClearRange, CloseSession, CreateFile, ExpireSession, Extent, FileCommit, Link,
     Query, SealChunk, SetAttr, SetQuota, Stat, Unlink, answer, file_commit, outcome, query,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::{Error, ErrorCode};
 
 use super::writers::lock;
 use super::{TestCluster, at, root};
 use crate::data::tail;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::store::Store;
 
 const OWNER: u64 = 7;

@@ -7,9 +7,9 @@ use cairn_proto::fs::{
     ListWithXattr, Mutation, RaiseFeatureLevel, Rename, RenameMode, SetXattr, Transaction, Unlink, answer,
     file_commit, query,
 };
-use cairn_proto::limits::TRANSACTIONS;
 
 use super::{TestCluster, at, user};
+use crate::levels::TRANSACTIONS;
 
 const NAME: &[u8] = b"user.a";
 
@@ -142,7 +142,7 @@ fn only_changes_within_the_content_count_as_overwrites_and_only_from_their_level
     };
     let size = |size| SetAttr { size: Some(size), ..SetAttr::default() };
     assert_eq!([9, 8].map(|bytes| after(&mut cluster, size(bytes))), [0, 0]);
-    let level = cairn_proto::limits::LEVEL_0_2;
+    let level = crate::levels::LEVEL_0_2;
     cluster.leader(Op::RaiseFeatureLevel(RaiseFeatureLevel { level })).unwrap();
     assert_eq!([9, 8, 9].map(|bytes| after(&mut cluster, size(bytes))), [0, 1, 1]);
     assert_eq!(

@@ -109,7 +109,7 @@ fn names_never_collide_and_a_place_that_is_taken_or_gone_is_said() {
 #[test]
 fn a_restore_follows_no_link_that_has_replaced_a_directory() {
     let mut cluster = TestCluster::keeping();
-    cluster.upgrade(cairn_proto::limits::LEVEL_0_5);
+    cluster.upgrade(crate::levels::LEVEL_0_5);
     cluster.mkdir("d").unwrap();
     cluster.mkdir("private").unwrap();
     cluster.create("d/f").unwrap();
@@ -287,7 +287,7 @@ fn a_move_of_a_file_refuses_a_directory_from_its_feature_level_on() {
     let discard = |path| Op::MoveToTrash(MoveToTrash { at: at(path), no_directory: true });
     cluster.mkdir("d").unwrap();
     cluster.run(discard("d")).expect("as on namenodes that do not know the field");
-    cluster.upgrade(cairn_proto::limits::FILE_DISCARDS);
+    cluster.upgrade(crate::levels::FILE_DISCARDS);
     cluster.mkdir("d").unwrap();
     cluster.create("d/f").unwrap();
     assert_eq!(cluster.run(discard("d")).unwrap_err().code, ErrorCode::IsDirectory);

@@ -2,9 +2,9 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{ListEvents, ListUserLimits, SetUserLimit};
-use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
+use crate::levels::LEVEL_0_2;
 
 fn set(cluster: &mut TestCluster, user: u32, requests: Option<u64>, bytes: Option<u64>) -> Option<ErrorCode> {
     let request = SetUserLimit { user, requests_per_second: requests, bytes_per_second: bytes, uid: None };

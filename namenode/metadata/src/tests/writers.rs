@@ -7,10 +7,11 @@ use cairn_proto::fs::{
     LockKind, LockMode, LockRange, Mutation, RaiseFeatureLevel, Rename, SetLock, answer, clone_range,
     file_commit, file_outcome, outcome, query,
 };
-use cairn_proto::limits::{CALL_KEEP_SECONDS, LEVEL_0_2, LEVEL_0_3, REPEATED_CALLS, WRITER_LOCKS};
+use cairn_proto::limits::CALL_KEEP_SECONDS;
 use cairn_proto::lock::END_OF_FILE;
 
 use super::{TestCluster, at, opened};
+use crate::levels::{LEVEL_0_2, LEVEL_0_3, REPEATED_CALLS, WRITER_LOCKS};
 use crate::sessions::repeated_call;
 use crate::snapshot::copy_on_write;
 use crate::store::{Durability, Store};

@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use cairn_proto::ROOT_INODE;
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::store::{DirUsage, TrashCharge};
 
 use crate::accounting::{dir_usage, limits, portion};
+use crate::levels::LEVEL_0_4;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::txn::usage_deltas::UsageDelta;

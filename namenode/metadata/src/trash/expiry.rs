@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{ExpireRemoved, FileKind, FreeTrash, mutation};
-use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::store::{Meta, RemovedTotals, Trash};
 
 use super::limits::exceeds_limit;
@@ -13,6 +12,7 @@ use super::names::table::{self, Index};
 use super::walk::Entry;
 use super::{REACH_NS, items};
 use crate::accounting::dir_usage::TRASH_DIR_NAME;
+use crate::levels::LEVEL_0_5;
 use crate::namespace::resolve::EntryRef;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};

@@ -13,7 +13,6 @@ use cairn_proto::fs::{
     Cred, FileKind, ListTrash, Mkdir, MoveToTrash, NodeRef, RestoreFromTrash, TrashItem, TrashList, answer,
     outcome,
 };
-use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::store::{Inode, Meta, Trash};
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
@@ -21,6 +20,7 @@ use super::{charge, purge};
 use crate::accounting::dir_usage::TRASH_DIR_NAME;
 use crate::accounting::{dir_usage, usage};
 use crate::error::{ApplyError, ApplyResult};
+use crate::levels::{FILE_DISCARDS, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use crate::namespace::create::{self, Creator};
 use crate::namespace::inode::child;
 use crate::namespace::permission::{WRITE, require_add, require_at, require_remove};

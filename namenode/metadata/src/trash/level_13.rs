@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, btree_map};
 
 use cairn_proto::fs::{Cred, Gap, RemovedCursor, RemovedNames, RemovedStep};
-use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::sort::SharedSort;
 
 use super::names::restoration::{self, Restore};
@@ -12,6 +11,7 @@ use super::names::table::{self, Entry};
 use super::names::{gaps, rights};
 use super::selection::{Selection, Step};
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_5;
 use crate::txn::batch::Batch;
 
 /// Returns the steps for a selection, with one range for each process. The newest come first, and so a directory before its entries.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::ROOT_INODE;
-use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::store::{Inode, Meta};
 
 use crate::accounting::dir_usage;
+use crate::levels::LEVEL_0_5;
 use crate::records;
 use crate::store::{StoreError, Table, View};
 

@@ -1,10 +1,10 @@
 //! The search for fragmented files, together with the swaps that follow from it.
 
 use cairn_proto::fs::SetChunkDigest;
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 
 use super::*;
 use crate::fragments::{Defragmentation, Position, search};
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;

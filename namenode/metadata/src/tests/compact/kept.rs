@@ -1,9 +1,9 @@
 //! Swaps of extents that only snapshots have.
 
 use cairn_proto::fs::IndexChunks;
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 
 use super::*;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::{kept_refs, live_pieces, records};
 
 #[test]

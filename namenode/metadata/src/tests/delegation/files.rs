@@ -1,8 +1,7 @@
 //! Files that are delegated without their directory.
 
-use cairn_proto::limits::LEVEL_0_2;
-
 use super::*;
+use crate::levels::LEVEL_0_2;
 
 fn request(file: u64) -> Op {
     Op::DelegateTree(DelegateTree { inodes: vec![file], only_file: true, ..Default::default() })

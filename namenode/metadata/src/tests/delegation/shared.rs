@@ -261,7 +261,7 @@ fn large_directory(cluster: &mut TestCluster) -> (u64, u64) {
 #[test]
 fn a_larger_tree_is_delegated_on_request_from_its_feature_level_on() {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(cairn_proto::limits::LEVEL_0_2);
+    cluster.upgrade(crate::levels::LEVEL_0_2);
     let (directory, _) = large_directory(&mut cluster);
     let ask = |max_names| {
         Op::DelegateTree(DelegateTree {

@@ -5,12 +5,12 @@ use cairn_proto::fs::{
     ChangeMirror, ClaimMirror, ListSchedules, LockSnapshot, PurgeTrash, RemoveTree, RenameMode, RunSchedule,
     ScheduleInfo, SetSchedule, Transaction,
 };
-use cairn_proto::limits::{LEVEL_0_4, LEVEL_0_5};
 use cairn_proto::mutation_properties::Privilege;
 use proptest::prelude::RngExt;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
 use super::*;
+use crate::levels::{LEVEL_0_4, LEVEL_0_5};
 
 const HOUR_MS: u64 = 3_600_000;
 const HOUR_NS: i64 = 3_600_000_000_000;

@@ -5,9 +5,9 @@ use cairn_proto::fs::{
     ChangeMirror, ClaimMirror, ClearRange, DelegateTree, Empty, ExpireSession, MirrorRound, MirrorSource,
     MirroredSnapshot,
 };
-use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
+use crate::levels::LEVEL_0_2;
 
 fn claim(directory: u64, take_over: bool) -> Step {
     let source = MirrorSource { cluster_id: "other".into(), directory, path: "/data".into() };

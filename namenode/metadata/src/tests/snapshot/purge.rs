@@ -105,7 +105,7 @@ fn older_snapshots_inherit_what_they_need_and_others_do_not() {
 fn snapshots_of_other_directories_keep_no_removed_or_moved_file() {
     for has_older in [false, true] {
         let mut cluster = TestCluster::new();
-        cluster.upgrade(cairn_proto::limits::LEVEL_0_3);
+        cluster.upgrade(crate::levels::LEVEL_0_3);
         let chunk = cluster.allocate();
         ["a", "a/sub", "other", "out"].iter().for_each(|path| _ = cluster.mkdir(path).unwrap());
         let files = [(0, "removed"), (10, "moved"), (20, "sub/below")];
@@ -140,7 +140,7 @@ fn snapshots_of_other_directories_keep_no_removed_or_moved_file() {
 fn only_the_snapshots_of_its_directories_keep_a_file_with_hard_links() {
     for has_older in [false, true] {
         let mut cluster = TestCluster::new();
-        cluster.upgrade(cairn_proto::limits::LEVEL_0_3);
+        cluster.upgrade(crate::levels::LEVEL_0_3);
         let chunk = cluster.allocate();
         ["a", "b", "other"].iter().for_each(|path| _ = cluster.mkdir(path).unwrap());
         cluster.file("a/f", vec![extent(0, chunk, 0, 10)]);
@@ -193,11 +193,11 @@ fn a_removal_costs_the_same_among_ten_times_the_snapshots() {
 
 #[test]
 fn an_upgraded_state_gets_its_index_while_snapshots_come_and_go() {
-    let mut cluster = history(cairn_proto::limits::LEVEL_0_2 - 1, 6);
+    let mut cluster = history(crate::levels::LEVEL_0_2 - 1, 6);
     let seq = parts(cluster.stat("d/.snapshot/2").unwrap().inode).unwrap().0;
     cluster.remove_snapshot("d", "2").unwrap();
     assert_eq!(cluster.view(|view| rows(view, Table::SnapshotIndex)), 0);
-    cluster.upgrade(cairn_proto::limits::LEVEL_0_2);
+    cluster.upgrade(crate::levels::LEVEL_0_2);
     cluster.snapshot("d", "6").unwrap();
     for file in 0..4 {
         cluster.leader(Op::PurgeSnapshot(PurgeSnapshot { seq })).unwrap();

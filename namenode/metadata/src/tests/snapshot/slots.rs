@@ -1,11 +1,11 @@
 //! Numbers of snapshots beyond those that fit into an inode number.
 
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::snapshot::MAX_SNAPSHOTS;
 use cairn_proto::store::Meta;
 use prost::Message;
 
 use super::*;
+use crate::levels::LEVEL_0_2;
 
 impl TestCluster {
     /// Acts as if all numbers below this one had been used.

@@ -4,13 +4,13 @@ use cairn_proto::fs::{
     BeginCompaction, ClassOfReplica, DatanodeClasses, GetPolicyProgress, RecordClasses, ReviewPolicy,
     SetAttr, SwapExtents, Tiering,
 };
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::policy::{Policy, Tier};
 use cairn_proto::protection::Protection;
 use cairn_proto::storage_class::StorageClass;
 use proptest::prelude::*;
 
 use super::*;
+use crate::levels::LEVEL_0_3;
 use crate::{aging, classes, records};
 
 const HOUR: i64 = 3_600_000_000_000;
@@ -264,7 +264,7 @@ fn a_clone_shares_the_tier_of_its_youngest_file_and_divides_no_chunk() {
 #[test]
 fn a_clone_leaves_the_class_of_its_source_while_that_is_in_the_trash() {
     let cluster = &mut cluster_with(HOT);
-    cluster.upgrade(cairn_proto::limits::LEVEL_0_5);
+    cluster.upgrade(crate::levels::LEVEL_0_5);
     cluster.run(Op::SetTrash(cairn_proto::fs::SetTrash { keep_ns: 100 * HOUR })).unwrap();
     let chunk = cluster.shared_chunk(&["d/source"], 1);
     cluster.copy_file("d/source", "d/clone");

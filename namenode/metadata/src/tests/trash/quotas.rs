@@ -1,9 +1,9 @@
 //! The trash and the uploads are no way around a quota.
 
 use cairn_proto::fs::{Link, RemoveXattr, RenameMode, SetAttr};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 
 use super::*;
+use crate::levels::{LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
 use crate::namespace::removal::MAX_REMOVED;
 use crate::trash::charge::GRACE_NS;
 

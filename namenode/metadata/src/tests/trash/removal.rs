@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{FreeTrash, Link, OpenInode, RemovalMode, RemoveTree, SetAttr, SetXattr, TreeRemoved};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, LEVEL_0_5};
 
 use super::*;
+use crate::levels::{LEVEL_0_2, LEVEL_0_4, LEVEL_0_5};
 use crate::namespace::removal::{MAX_CHECKED, MAX_REMOVED};
 use crate::store::Table;
 use crate::trash::expiry::{Search, Victims};

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::credentials::is_protected;
 use cairn_proto::fs::{FileKind, ListedXattr, Unlink};
-use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6, MAX_PATH};
+use cairn_proto::limits::{LEVEL_0_6, MAX_PATH};
 use cairn_proto::store::{Inode, InodeRights, Meta, RemovedName};
 use cairn_proto::trash::{MIN_AGE_SETTING, OPT_OUT_XATTR, UNLINKS_SETTING};
 
@@ -13,6 +13,7 @@ use super::gaps::Removing;
 use super::{DEFAULT_MIN_AGE_MS, rights, table};
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_5;
 use crate::namespace::resolve::EntryRef;
 use crate::namespace::system_dirs;
 use crate::records::InodeRef;

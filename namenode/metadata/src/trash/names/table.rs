@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, RemovedCursor, RemovedNames};
-use cairn_proto::limits::{LEVEL_0_4, LEVEL_0_5, LEVEL_0_6};
+use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::path;
 use cairn_proto::store::{Inode, RemovedName, RemovedTotals, Tombstone};
 use prost::Message;
 
 use super::rights;
 use crate::error::ApplyResult;
+use crate::levels::{LEVEL_0_4, LEVEL_0_5};
 use crate::namespace::system_dirs::is_in;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;

@@ -1,10 +1,10 @@
 //! Records an event when the trash gives up something before its time.
 
 use cairn_proto::fs::{Event, EventKind};
-use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::store::{EarlyPurge, EarlyPurgeCause};
 
 use crate::events;
+use crate::levels::LEVEL_0_5;
 use crate::store::StoreError;
 use crate::txn::batch::Batch;
 

@@ -2,13 +2,13 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Cred, FreeTrash, TrashPurged, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{EarlyPurgeCause, Trash};
 
 use super::{early, traces};
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
 use crate::key;
+use crate::levels::{LEVEL_0_2, LEVEL_0_3};
 use crate::namespace::removal::{MAX_REMOVED, Rule, Step};
 use crate::namespace::resolve::existing;
 use crate::store::{StoreError, Table};

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{Cred, ExpireRemoved, RemovedNames, RemovedStep, outcome};
-use cairn_proto::limits::{LEVEL_0_5, LEVEL_0_6};
+use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::store::{EarlyPurgeCause, Inode, RemovedName, RemovedTotals, Retained, Tombstone};
 
 use super::early;
 use super::traces::{self, Horizon};
 use crate::data::tiers::Demand;
 use crate::error::ApplyResult;
+use crate::levels::LEVEL_0_5;
 use crate::namespace::open;
 use crate::records::InodeRef;
 use crate::snapshot::coverage;

@@ -1,9 +1,9 @@
 //! Operations that are marked as late.
 
 use cairn_proto::fs::{CommitExtents, CommitMode, FileCommit, Lateness, file_commit};
-use cairn_proto::limits::LEVEL_0_5;
 
 use super::*;
+use crate::levels::LEVEL_0_5;
 
 const APPLIED: Result<(), ErrorCode> = Ok(());
 const CONFLICT: Result<(), ErrorCode> = Err(ErrorCode::Busy);

@@ -1,9 +1,9 @@
 //! Reservations with names and claims.
 
 use cairn_proto::fs::{FileClaim, ReserveQuota};
-use cairn_proto::limits::LEVEL_0_3;
 
 use super::*;
+use crate::levels::LEVEL_0_3;
 
 fn reserve(cluster: &mut TestCluster, request: ReserveQuota) -> Result<Portion, ErrorCode> {
     match cluster.run(Op::ReserveQuota(request)).map_err(|error| error.code)? {
