@@ -51,10 +51,18 @@ verify-all: verify semver stress-tests
     just kernels
     just conformance all
 
-# Checks that cairn-client is compatible with release 0.5.0. Needs cargo-semver-checks and the whole history.
+# Checks that cairn-client has all of release 0.6.0 but its deprecated module `legacy`. Needs cargo-semver-checks and the whole history.
 semver:
-    # Without the release type, the step from 0.5 to 0.6 would permit any change.
-    cargo semver-checks --package cairn-client --baseline-rev 77ca5ea --release-type minor
+    #!/usr/bin/env bash
+    set -euo pipefail
+    # Without the release type, the step from 0.6 to 0.7 would permit any change.
+    report=$(cargo semver-checks --package cairn-client --baseline-rev 1ccd2ee8 --release-type minor --color never 2>&1) && exit
+
+    findings=$(sed -n '/^Failed in:/,/^$/{/^  [^ ]/p}' <<< "$report")
+    [ -n "$findings" ] || { echo "$report" >&2; exit 1; }
+
+    # The messages of `legacy` were generated into the build's folder `out`.
+    ! grep -Ev 'previously in file (.*/)?(src/legacy/.*|out/[^/]*)\.rs:' <<< "$findings"
 
 # The tests to run before a commit: the README's second command.
 quick-tests:

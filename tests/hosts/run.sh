@@ -3,10 +3,9 @@
 # Needs root, loop devices, debootstrap, xfsprogs, dpkg-dev and restic. What these variables do not name is built below target/hosts/:
 #   CAIRN_HOSTS_IMAGE    a root directory from debootstrap, with the `packages` below
 #   CAIRN_DEB            the package of this tree
-#   CAIRN_RELEASED_DEB   the package to upgrade from; else that of each release since 0.2.0, whose build needs cargo-deb
-#                        and the whole history
+#   CAIRN_RELEASED_DEB   the package to upgrade from; else that of the last release, whose build needs the whole history
 set -euo pipefail
-releases="c4d9b22 3ac985c 3906967 77ca5ea"
+last_release=1ccd2ee8
 packages=systemd,systemd-sysv,systemd-container,dbus,ifupdown,iproute2,fuse3,adduser,procps,nftables
 packages+=,curl,jq,openssh-server,exim4-daemon-light
 here=$(dirname "$(realpath "$0")")
@@ -45,7 +44,7 @@ build_release() {
 
     mkdir -p "$tree"
     git -C "$checkout" archive "$1" | tar -xmC "$tree"
-    # Each release names its package itself, and prints the path.
+    # The release names its package itself, and prints the path.
     made=$(cd "$tree" && env -u CARGO_TARGET_DIR deploy/debian/build.sh --fast --output "$tree" | tail -n 1)
     mv "$made" "$tree/$1.deb"
 }
@@ -68,9 +67,7 @@ for name; do
     elif [ -n "${CAIRN_RELEASED_DEB:-}" ]; then
         run_scenario "$name" "$CAIRN_RELEASED_DEB"
     else
-        for commit in $releases; do
-            build_release "$commit"
-            run_scenario "$name" "$built/$commit/$commit.deb"
-        done
+        build_release $last_release
+        run_scenario "$name" "$built/$last_release/$last_release.deb"
     fi
 done

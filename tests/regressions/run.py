@@ -32,7 +32,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 # The files that decide what a run records.
 RECORDERS = [HERE / "testbed.py", HERE / "trees.py", HERE / "users.py", *sorted(HERE.glob("programs/*.*"))]
-LAST_RELEASE = "77ca5ea7f8c23579f30628eb5661d1985cd8432e"
+LAST_RELEASE = "1ccd2ee80749c401775683dab30b8ffee26c0ca0"
 NAMESPACES = ["unshare", "--net", "--uts", "--ipc", "--pid", "--mount-proc", "--kill-child"]
 JOURNEY_SECONDS = 900
 # Without --all, a report shows so many lines of an output, and so many files with one kind of difference.

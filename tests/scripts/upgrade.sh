@@ -1,10 +1,12 @@
 #!/bin/sh
-# upgrade.sh [PROGRAM...]: tests the rolling upgrade from each release to this tree (tests/cluster/upgrades/upgrade.rs).
-# Without programs, each release is built once from its commit in this repository, below target/released/.
+# upgrade.sh [LAST [BEFORE_LAST]]: tests the rolling upgrade from the last release to this tree, and that the release before
+# it is refused without harm (tests/cluster/upgrades/). The arguments are their programs.
+# A program that is not named is built once from its commit in this repository, below target/released/.
 set -eu
-releases="6729d0d48526b4afca6f006e448d54166babb972 d2358459244bdac0e164ae8f38a050be3289c13b c4d9b221f7fe5dd5e37f4c95dd972116f5600f5b
-    3ac985cf8cc52a1ac913d438228e8ccdb15bb7d3 390696786bdc0bc57ec55c0e4aacb756ee5375e4 77ca5ea7f8c23579f30628eb5661d1985cd8432e"
+last=1ccd2ee80749c401775683dab30b8ffee26c0ca0
+before_last=77ca5ea7f8c23579f30628eb5661d1985cd8432e
 
+[ $# -le 2 ] || { echo "usage: upgrade.sh [LAST [BEFORE_LAST]]" >&2; exit 2; }
 for program do
     [ -f "$program" ] && [ -x "$program" ] || { echo "upgrade.sh: $program is no program" >&2; exit 2; }
     shift
@@ -12,15 +14,8 @@ for program do
 done
 cd "$(dirname "$0")/../.."
 
-if [ $# = 0 ]; then
-    for commit in $releases; do
-        program=$(tests/scripts/released.sh "$commit")
-        set -- "$@" "$program"
-    done
-fi
+CAIRN_RELEASED=${1:-$(tests/scripts/released.sh $last)}
+CAIRN_UNSERVED=${2:-$(tests/scripts/released.sh $before_last)}
+export CAIRN_RELEASED CAIRN_UNSERVED
 
-for program do
-    echo "upgrade from $program"
-    CAIRN_RELEASED=$program cargo test --workspace --test cluster -- \
-        upgrades::upgrade::a_released_cluster upgrades::mixed_namenodes space::storage_classes::released
-done
+cargo test --workspace --test cluster -- upgrades::upgrade upgrades::mixed_namenodes upgrades::unserved

@@ -1,4 +1,4 @@
-# The README's cluster, installed with an earlier release, under a service that writes throughout.
+# The README's cluster, installed with the last release, under a service that writes throughout.
 
 all='h1 h2 h3 h4 h5 h6'
 settles() {
