@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, getaddrinfo};
 use futures::channel::oneshot;
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, TryFutureExt};
@@ -19,8 +20,6 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 const STALE_AFTER: Duration = Duration::from_millis(100);
 /// Maximum number of names remembered; all are forgotten when there are more.
 const MAX_NAMES: usize = 16 << 10;
-/// What glibc and musl say of a name that does not exist. The standard library hides the code of `getaddrinfo`.
-const NO_SUCH_NAME: [&str; 3] = ["not known", "No address associated", "does not resolve"];
 
 /// A lookup under way, which goes on without being polled. `NotFound`: the name does not exist.
 pub type Lookup = BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
@@ -94,7 +93,7 @@ impl Resolver {
 pub(super) fn system_lookup(address: String) -> Lookup {
     let (done, answer) = oneshot::channel::<io::Result<Vec<SocketAddr>>>();
     let thread = std::thread::Builder::new().name("resolver".into()).spawn(move || {
-        let _ = done.send(address.to_socket_addrs().map(Vec::from_iter).map_err(classify));
+        let _ = done.send(look_up(&address));
     });
     match thread {
         Ok(_) => answer.map(|sent| sent.unwrap_or_else(|lost| Err(io::Error::other(lost)))).boxed(),
@@ -102,10 +101,27 @@ pub(super) fn system_lookup(address: String) -> Lookup {
     }
 }
 
-fn classify(error: io::Error) -> io::Error {
-    let text = error.to_string();
-    let is_gone = NO_SUCH_NAME.into_iter().any(|words| text.contains(words));
-    if is_gone { io::Error::new(ErrorKind::NotFound, text) } else { error }
+/// Blocks. The standard library's lookup would hide the code of the error.
+fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let Some((host, port)) = address.rsplit_once(':') else {
+        return Err(io::Error::new(ErrorKind::InvalidInput, "invalid socket address"));
+    };
+    if port.parse::<u16>().is_err() {
+        return Err(io::Error::new(ErrorKind::InvalidInput, "invalid port value"));
+    }
+
+    let hints = AddrInfoHints { socktype: libc::SOCK_STREAM, ..AddrInfoHints::default() };
+    let found = getaddrinfo(Some(host), Some(port), Some(hints)).map_err(classify)?;
+    found.map(|info| Ok(info?.sockaddr)).collect()
+}
+
+fn classify(error: LookupError) -> io::Error {
+    match error.kind() {
+        LookupErrorKind::NoName | LookupErrorKind::NoData => {
+            io::Error::new(ErrorKind::NotFound, io::Error::from(error))
+        }
+        _ => error.into(),
+    }
 }
 
 #[cfg(test)]
@@ -127,6 +143,21 @@ mod tests {
 
     fn failing(kind: ErrorKind) -> Lookup {
         std::future::ready(Err(io::Error::from(kind))).boxed()
+    }
+
+    #[test]
+    fn only_a_name_without_addresses_is_gone() {
+        let is_gone = |code| classify(LookupError::new(code)).kind() == ErrorKind::NotFound;
+        assert!(is_gone(libc::EAI_NONAME) && is_gone(libc::EAI_NODATA));
+        assert!(!is_gone(libc::EAI_AGAIN) && !is_gone(libc::EAI_FAIL));
+    }
+
+    #[test]
+    fn an_address_needs_a_port() {
+        assert_eq!(look_up("127.0.0.1:7").unwrap(), at(7));
+        for address in ["localhost", "localhost:", "localhost:http", "localhost:65536"] {
+            assert_eq!(look_up(address).unwrap_err().kind(), ErrorKind::InvalidInput, "{address}");
+        }
     }
 
     #[tokio::test]

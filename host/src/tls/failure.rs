@@ -5,7 +5,9 @@ use std::io::{self, ErrorKind};
 
 use rustls::{AlertDescription, CertificateError};
 
-const REVOKED: &str = "it rejects this certificate, which was revoked";
+/// The kind of error for a revoked certificate, which no socket has. In TLS 1.3 the server's alert follows the handshake, and
+/// by then the HTTP/2 library passes on only the kind and the text of an error.
+const REVOKED: ErrorKind = ErrorKind::StaleNetworkFileHandle;
 
 /// The cause of a failed connection with TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,15 +27,16 @@ impl TlsFailure {
     pub fn of(error: &io::Error) -> Option<TlsFailure> {
         match (error.get_ref()?.downcast_ref::<Explained>(), error.kind()) {
             (Some(explained), _) => Some(explained.failure),
-            // In TLS 1.3 the server's alert follows the handshake, and by then the HTTP/2 library passes on only the kind
-            // and the text of an error.
-            (None, ErrorKind::PermissionDenied) if error.to_string().contains(REVOKED) => {
-                Some(TlsFailure::Revoked)
-            }
+            (None, REVOKED) => Some(TlsFailure::Revoked),
             (None, ErrorKind::PermissionDenied) => Some(TlsFailure::Rejected),
             (None, ErrorKind::InvalidData) => Some(TlsFailure::Other),
             (None, _) => None,
         }
+    }
+
+    /// Whether one side refuses the other, so that another attempt would not help.
+    pub fn is_rejection(error: &io::Error) -> bool {
+        matches!(error.kind(), ErrorKind::PermissionDenied | REVOKED)
     }
 
     pub(super) fn error(self, kind: ErrorKind, text: String) -> io::Error {
@@ -75,7 +78,7 @@ pub(super) fn explained(error: io::Error) -> io::Error {
             "it rejects this certificate, as revoked or of another authority; its log has the reason",
         ),
         rustls::Error::AlertReceived(AlertDescription::CertificateRevoked) => {
-            (Revoked, ErrorKind::PermissionDenied, REVOKED)
+            (Revoked, REVOKED, "it rejects this certificate, which was revoked")
         }
         rustls::Error::InvalidCertificate(reason) => {
             let has_expired =
@@ -106,6 +109,9 @@ mod tests {
         assert_eq!(TlsFailure::of(&error(CertificateError::UnknownIssuer.into())), Some(TlsFailure::Other));
         let alert = error(rustls::Error::AlertReceived(AlertDescription::CertificateRequired));
         assert_eq!(TlsFailure::of(&io::Error::new(alert.kind(), "copied")), Some(TlsFailure::Rejected));
+        let alert = error(rustls::Error::AlertReceived(AlertDescription::CertificateRevoked));
+        assert_eq!(TlsFailure::of(&io::Error::new(alert.kind(), "copied")), Some(TlsFailure::Revoked));
+        assert!(TlsFailure::is_rejection(&alert));
         assert_eq!(TlsFailure::of(&io::Error::from_raw_os_error(libc::EACCES)), None, "a firewall");
     }
 }
