@@ -3,7 +3,7 @@
 use cairn_proto::{datanode_name, fs};
 use serde_json::{Value, json};
 
-use crate::events::span;
+use crate::events::span_of_ns;
 use crate::health::{Reason, counted, is_removed};
 use crate::health_code::HealthCode;
 use crate::metrics::MetricsWriter;
@@ -50,10 +50,11 @@ pub fn reasons(status: &fs::ClusterStatus) -> Vec<Reason> {
     let soon_ns = now_ns.saturating_add(warning_ns((life_ms != 0).then_some(life_ns)));
     let reason = |whose: &str, end_ns: i64, others: u64| {
         let (code, mut text) = match end_ns.saturating_sub(now_ns) {
-            left_ns @ 1.. => (HealthCode::CertificateEnds, format!("ends in {}", span(left_ns))),
-            left_ns => {
-                (HealthCode::CertificateExpired, format!("ended {} ago", span(left_ns.saturating_neg())))
-            }
+            left_ns @ 1.. => (HealthCode::CertificateEnds, format!("ends in {}", span_of_ns(left_ns))),
+            left_ns => (
+                HealthCode::CertificateExpired,
+                format!("ended {} ago", span_of_ns(left_ns.saturating_neg())),
+            ),
         };
         if others > 0 {
             text += &format!(" ({} likewise)", counted(others, "more node"));
@@ -134,9 +135,9 @@ mod tests {
         assert_eq!(
             Vec::from_iter(reasons(&status).into_iter().map(|reason| reason.text)),
             [
-                "the certificate of datanode 2 (dn2:1) ended 70 s ago",
-                "the certificate of datanode 3 (dn3:1) ends in 3 days (1 more node likewise)",
-                "the certificate of the authority ends in 20 days"
+                "the certificate of datanode 2 (dn2:1) ended 1 min 10 s ago",
+                "the certificate of datanode 3 (dn3:1) ends in 3 d (1 more node likewise)",
+                "the certificate of the authority ends in 20 d"
             ]
         );
         assert_eq!(codes(&cluster(0, -DAY, &[300 * DAY])), [HealthCode::CertificateExpired]);

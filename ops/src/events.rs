@@ -43,14 +43,14 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
     let (name, value) = (&event.name, &event.value);
     let after = match event.lasted_ns {
         0 => String::new(),
-        lasted_ns => format!(" after {}", span(lasted_ns)),
+        lasted_ns => format!(" after {}", span_of_ns(lasted_ns)),
     };
     let by = event.uid.map(|uid| format!(", by {}", user(uid))).unwrap_or_default();
     match event.kind() {
         EventKind::LeaderElected => format!("namenode {} ({name}) leads, term {}", event.node, event.term),
         EventKind::DatanodeAdded => format!("datanode {} ({name}) joined", event.node),
         EventKind::DatanodeDead => {
-            format!("datanode {} ({name}) is dead: silent for {}", event.node, span(event.lasted_ns))
+            format!("datanode {} ({name}) is dead: silent for {}", event.node, span_of_ns(event.lasted_ns))
         }
         EventKind::DatanodeLive => format!("datanode {} ({name}) is back{after}", event.node),
         EventKind::DatanodeState => format!("datanode {} ({name}): {value}{by}", event.node),
@@ -68,7 +68,10 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
             "metadata is an old copy: a datanode has newer chunks".into()
         }
         EventKind::Restored => {
-            format!("metadata restored from {name}, whose last change was {} earlier", span(event.lasted_ns))
+            format!(
+                "metadata restored from {name}, whose last change was {} earlier",
+                span_of_ns(event.lasted_ns)
+            )
         }
         EventKind::DatanodeForgotten => format!("datanode {} ({name}) forgotten{by}", event.node),
         EventKind::RestoreAccepted => format!("restore accepted{by}"),
@@ -128,14 +131,9 @@ pub fn as_json(event: &Event) -> Value {
     })
 }
 
-/// Formats a duration: `12 s`, `5 min`, `3 h 20 min`, `2 days`.
-pub fn span(ns: i64) -> String {
-    match ns / 1_000_000_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
-        seconds => format!("{} days", seconds / 86_400),
-    }
+/// Formats a duration of a status or an event, where it is in nanoseconds. A negative one counts as none.
+pub(crate) fn span_of_ns(ns: i64) -> String {
+    units::span(u64::try_from(ns / 1_000_000).unwrap_or(0))
 }
 
 #[cfg(test)]
@@ -150,7 +148,7 @@ mod tests {
             describe(&event, |uid| uid.to_string())
         };
         for (value, shown) in [
-            ("86400000 ms", "24 h 0 min"),
+            ("86400000 ms", "1 d"),
             ("52428800 bytes/s", "50.0 MiB/s"),
             ("0 switch", "off"),
             ("3", "3"),

@@ -4,7 +4,7 @@ use std::fmt;
 
 use cairn_proto::fs::session_wait::Reason as WaitReason;
 use cairn_proto::fs::{self, Liveness};
-use cairn_proto::units::size;
+use cairn_proto::units::{size, span};
 
 use crate::health_code::HealthCode;
 use crate::names;
@@ -246,8 +246,8 @@ fn under_replicated_text(repair: &fs::RepairInfo) -> String {
 /// Describes a step of the leader's clock, if there was one.
 fn clock_step(seconds: i32) -> Option<Reason> {
     let way = if seconds < 0 { "back" } else { "forward" };
-    let span = crate::events::span(i64::from(seconds).abs() * 1_000_000_000);
-    let text = format!("the leader's clock has jumped {way} by {span}");
+    let step = span(u64::from(seconds.unsigned_abs()) * 1000);
+    let text = format!("the leader's clock has jumped {way} by {step}");
     (seconds != 0).then_some(Reason { code: HealthCode::ClockStepped, text })
 }
 
@@ -349,12 +349,9 @@ fn wait_text(wait: &fs::SessionWait, datanodes: &str) -> String {
     format!("session {} holds up other clients{limit}: {cause}", wait.session)
 }
 
+/// Rounds up to seconds, so that a countdown does not flicker or end early.
 fn time_left(ms: u64) -> String {
-    match ms.div_ceil(1000) {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds.div_ceil(60)),
-        seconds => format!("{} h", seconds.div_ceil(3600)),
-    }
+    span(ms.div_ceil(1000).saturating_mul(1000))
 }
 
 /// Returns the size of all files in the trash, whichever way they were removed.
@@ -399,7 +396,7 @@ fn space_low(fs: &fs::FsStats, status: &fs::ClusterStatus) -> Vec<String> {
     // Without their size: data is charged to the newest snapshot that has it, which need not be the locked one.
     if let Some(locks) = status.snapshot_locks {
         let locked = counted(locks.snapshots, "locked snapshot");
-        let wait = crate::events::span(locks.first_ends_in_ns);
+        let wait = crate::events::span_of_ns(locks.first_ends_in_ns);
         lines.push(format!("no removal frees the data of {locked}, and the first lock ends in {wait}"));
     }
 

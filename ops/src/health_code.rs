@@ -134,7 +134,7 @@ codes! {
         "Start all gateways, check `cairn ca narrow --dry-run`, then run `cairn ca narrow`.";
     /// Users' capabilities cover whole chunks, with other users' bytes.
     RangeCapabilitiesOff => "RANGE_CAPABILITIES_OFF",
-        "Upgrade all datanodes and clients to 0.3.0, then run `cairn config set range_capabilities on`.";
+        "Run `cairn config set range_capabilities on`.";
     // Of the way to a cluster.
     /// The addresses of the namenodes are not configured.
     NamenodesNotConfigured => "NAMENODES_NOT_CONFIGURED",

@@ -122,8 +122,7 @@ fn copying(info: &fs::RepairInfo, chunks_left: u64, seconds_left: Option<u64>) -
     }
     match seconds_left {
         None => text,
-        Some(seconds @ 0..60) => format!("{text}, about {seconds} s to go"),
-        Some(seconds) => format!("{text}, about {} to go", span(seconds.saturating_mul(1000))),
+        Some(seconds) => format!("{text}, about {} to go", span(seconds.max(1).saturating_mul(1000))),
     }
 }
 

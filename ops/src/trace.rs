@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use cairn_host::trace::{self, RequestId, Span, SpanExporter};
+use cairn_proto::units;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, Request, Uri};
 use http_body_util::Full;
@@ -150,7 +151,8 @@ async fn send_all(
         }
         let body = message(&resource, &batch);
         let sent = timeout(EXPORT_TIMEOUT, post(&collector, body)).await;
-        let silent = |_| Err(format!("no answer within {} s", EXPORT_TIMEOUT.as_secs()).into());
+        let silent =
+            |_| Err(format!("no answer within {}", units::span(EXPORT_TIMEOUT.as_millis() as u64)).into());
         if let Err(why) = sent.unwrap_or_else(silent) {
             left_out.fetch_add(batch.len() as u64, Ordering::Relaxed);
             if warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {

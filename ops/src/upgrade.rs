@@ -1,7 +1,6 @@
 //! Derives from a cluster's status how far an upgrade is. An unfinished one is no fault, so it is no part of the health.
 
 use cairn_proto::fs::{ClusterStatus, NamenodeInfo};
-use cairn_proto::version;
 
 /// The state of an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,12 +40,9 @@ pub fn older_namenodes(namenodes: &[NamenodeInfo], level: u32) -> impl Iterator<
     namenodes.iter().filter(move |node| node.feature_level < level)
 }
 
-/// Returns the version of a namenode, if it is known. A leader that reports none has shown its own by that.
+/// Returns the version of a namenode, if it is known.
 pub fn namenode_version(node: &NamenodeInfo) -> Option<&str> {
-    match node.version.as_str() {
-        "" => node.leader.then_some(version::UNREPORTED),
-        version => Some(version),
-    }
+    Some(node.version.as_str()).filter(|version| !version.is_empty())
 }
 
 #[cfg(test)]
@@ -65,10 +61,10 @@ mod tests {
                 ..Default::default()
             })
         };
-        assert_eq!(upgrade(9, [0, 0, 0]), Upgrade::None, "a leader of version 0.1.0");
-        assert_eq!(upgrade(9, [10, 0, 10]), Upgrade::UnderWay { level: 10, waiting_for: vec![2] });
-        assert_eq!(upgrade(9, [10, 10, 10]), Upgrade::Due(10));
-        assert_eq!(upgrade(10, [10, 10, 0]), Upgrade::None, "one has not answered this leader");
-        assert_eq!(upgrade(10, [10, 11, 11]), Upgrade::UnderWay { level: 11, waiting_for: vec![1] });
+        assert_eq!(upgrade(14, [14, 14, 14]), Upgrade::None);
+        assert_eq!(upgrade(14, [15, 0, 15]), Upgrade::UnderWay { level: 15, waiting_for: vec![2] });
+        assert_eq!(upgrade(14, [14, 15, 15]), Upgrade::UnderWay { level: 15, waiting_for: vec![1] });
+        assert_eq!(upgrade(14, [15, 15, 15]), Upgrade::Due(15));
+        assert_eq!(upgrade(15, [15, 15, 0]), Upgrade::None, "one has not answered this leader");
     }
 }

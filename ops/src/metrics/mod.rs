@@ -66,27 +66,6 @@ impl Collector for SourceCollector {
     }
 }
 
-/// Metrics with their names in the first release, under which they are written as well: dashboards and alerts use them.
-const RELEASED_NAMES: [(&str, &str); 11] = [
-    ("cairn_client_delegated_ops_pending", "cairn_client_deeds_waiting"),
-    ("cairn_client_delegated_ops", "cairn_client_deeds"),
-    ("cairn_datanode_short_circuit_opens", "cairn_datanode_lent_replicas"),
-    ("cairn_repair_scan_incomplete", "cairn_repair_counting"),
-    ("cairn_repair_remaining_bytes", "cairn_repair_left_bytes"),
-    ("cairn_chunks_over_replicated", "cairn_chunks_surplus"),
-    ("cairn_compaction_source_chunks", "cairn_compaction_emptied_chunks"),
-    ("cairn_datanode_rejected_requests", "cairn_datanode_refused"),
-    ("cairn_datanode_bad_replicas_repaired", "cairn_datanode_bad_replicas_mended"),
-    ("cairn_datanode_scrub_remaining_replicas", "cairn_datanode_scrub_left"),
-    ("cairn_datanode_scrub_verified_replicas", "cairn_datanode_scrub_verified"),
-];
-
-/// Returns the names under which a metric is written.
-fn names(name: &str) -> impl Iterator<Item = &str> {
-    let released = RELEASED_NAMES.iter().filter(move |(renamed, _)| *renamed == name);
-    std::iter::once(name).chain(released.map(|(_, released)| *released))
-}
-
 /// Writes metrics. Each name is written once, with all its series.
 pub struct MetricsWriter<'a> {
     encoder: DescriptorEncoder<'a>,
@@ -103,10 +82,9 @@ impl MetricsWriter<'_> {
 
     /// Writes a counter with labels.
     pub fn counters(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (Labels, u64)>) {
-        let series: Vec<_> = series.into_iter().collect();
         self.write(name, help, MetricType::Counter, |encoder| {
-            for (labels, value) in &series {
-                encode_counter(&mut encoder.encode_family(labels)?, *value)?;
+            for (labels, value) in series {
+                encode_counter(&mut encoder.encode_family(&labels)?, value)?;
             }
             Ok(())
         });
@@ -126,10 +104,9 @@ impl MetricsWriter<'_> {
 
     /// Writes a gauge with labels.
     pub fn gauges(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = (Labels, f64)>) {
-        let series: Vec<_> = series.into_iter().collect();
         self.write(name, help, MetricType::Gauge, |encoder| {
-            for (labels, value) in &series {
-                encoder.encode_family(labels)?.encode_gauge(value)?;
+            for (labels, value) in series {
+                encoder.encode_family(&labels)?.encode_gauge(&value)?;
             }
             Ok(())
         });
@@ -147,10 +124,9 @@ impl MetricsWriter<'_> {
         help: &str,
         series: impl IntoIterator<Item = (Labels, &'h Histogram)>,
     ) {
-        let series: Vec<_> = series.into_iter().collect();
         self.write(name, help, MetricType::Histogram, |encoder| {
-            for (labels, histogram) in &series {
-                histogram.encode(&mut encoder.encode_family(labels)?)?;
+            for (labels, histogram) in series {
+                histogram.encode(&mut encoder.encode_family(&labels)?)?;
             }
             Ok(())
         });
@@ -161,21 +137,16 @@ impl MetricsWriter<'_> {
         self.write(name, help, MetricType::Info, |encoder| encoder.encode_info(labels));
     }
 
-    /// Writes a metric under each of its names.
     fn write(
         &mut self,
         name: &str,
         help: &str,
         kind: MetricType,
-        body: impl Fn(&mut MetricEncoder<'_>) -> fmt::Result,
+        body: impl FnOnce(&mut MetricEncoder<'_>) -> fmt::Result,
     ) {
-        for name in names(name) {
-            let written = self
-                .encoder
-                .encode_descriptor(name, help, None, kind)
-                .and_then(|mut encoder| body(&mut encoder));
-            self.result = self.result.and(written);
-        }
+        let written =
+            self.encoder.encode_descriptor(name, help, None, kind).and_then(|mut encoder| body(&mut encoder));
+        self.result = self.result.and(written);
     }
 }
 
@@ -215,12 +186,5 @@ mod tests {
             assert!(text.lines().any(|found| found == line), "no {line} in\n{text}");
         }
         assert!(text.contains("process_start_time_seconds"));
-    }
-
-    #[test]
-    fn a_renamed_metric_keeps_its_released_name() {
-        let shown: Vec<&str> = names("cairn_chunks_over_replicated").collect();
-        assert_eq!(shown, ["cairn_chunks_over_replicated", "cairn_chunks_surplus"]);
-        assert_eq!(names("cairn_chunks_missing").count(), 1);
     }
 }

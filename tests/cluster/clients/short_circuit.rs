@@ -18,7 +18,10 @@ fn sent_and_lent(cluster: &Cluster) -> (f64, f64) {
     let nodes =
         servers.iter().filter(|(name, _)| name.starts_with("dn")).map(|(_, address)| metrics(address));
     nodes.fold((0.0, 0.0), |(sent, lent), node| {
-        (sent + node["cairn_datanode_read_bytes_total"], lent + node["cairn_datanode_lent_replicas_total"])
+        (
+            sent + node["cairn_datanode_read_bytes_total"],
+            lent + node["cairn_datanode_short_circuit_opens_total"],
+        )
     })
 }
 
