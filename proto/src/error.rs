@@ -24,7 +24,7 @@ pub enum RetryAction {
 macro_rules! codes {
     ($($(#[doc = $doc:literal])* $name:ident = $code:literal, $errno:ident, $reaction:ident, $text:literal, $remedy:literal;)*) => {
         /// A numbered error.
-        #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(u32)]
         pub enum ErrorCode { $($(#[doc = $doc])* #[doc = $text] $name = $code,)* }
 
@@ -47,10 +47,6 @@ macro_rules! codes {
             /// Whether the same request will not succeed later at the same node.
             pub fn is_final(self) -> bool {
                 self.reaction() != RetryAction::Retry
-            }
-            /// Returns the name of the code in this program.
-            fn name(self) -> &'static str {
-                match self { $(ErrorCode::$name => stringify!($name),)* }
             }
             /// Returns a short description of the error.
             pub fn text(self) -> &'static str {
@@ -116,21 +112,6 @@ codes! {
     InvalidCapability = 1031, EACCES, Redirect, "no valid capability for this chunk", "clients request a new one automatically; if it lasts, compare the machines' clocks";
 }
 
-impl fmt::Debug for ErrorCode {
-    /// Writes the name that the code had in the first release, because people search logs for it.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ErrorCode::UnsupportedVersion => "Version",
-            ErrorCode::InsufficientDatanodes => "NoDatanodes",
-            ErrorCode::ChunkNotFound => "ChunkUnknown",
-            ErrorCode::OutOfRange => "PastEnd",
-            ErrorCode::Unverified => "Unchecked",
-            ErrorCode::InvalidCapability => "NoCapability",
-            code => code.name(),
-        })
-    }
-}
-
 /// The few `errno` values used here, so that this crate needs no system library.
 mod errno {
     pub const EPERM: i32 = 1;
@@ -186,6 +167,8 @@ pub enum Cause {
     Rejected(ErrorCode),
     /// The quota is that of a user or a group, not that of a directory.
     OwnerQuota(fs::OwnerResource),
+    /// The quota is that of the directory with this inode.
+    DirectoryQuota(u64),
 }
 
 /// An error with its details.
@@ -282,11 +265,13 @@ impl From<ErrorCode> for Error {
 
 impl From<Error> for fs::Error {
     fn from(error: Error) -> fs::Error {
-        let owner_resource = match error.cause {
-            Some(Cause::OwnerQuota(resource)) => resource.into(),
-            _ => fs::OwnerResource::Unspecified.into(),
-        };
-        fs::Error { code: error.code as u32, detail: error.detail, delegation: None, owner_resource }
+        let mut sent = fs::Error { code: error.code as u32, detail: error.detail, ..fs::Error::default() };
+        match error.cause {
+            Some(Cause::OwnerQuota(resource)) => sent.set_owner_resource(resource),
+            Some(Cause::DirectoryQuota(directory)) => sent.quota_directory = directory,
+            _ => {}
+        }
+        sent
     }
 }
 
@@ -298,6 +283,9 @@ impl From<fs::Error> for Error {
             Some(ErrorCode::ReadOnly) if error.detail == safe_mode::DETAIL => safe_mode::error(),
             Some(code) if resource != fs::OwnerResource::Unspecified => {
                 Error::new(code, error.detail).caused_by(Cause::OwnerQuota(resource))
+            }
+            Some(code) if error.quota_directory != 0 => {
+                Error::new(code, error.detail).caused_by(Cause::DirectoryQuota(error.quota_directory))
             }
             Some(code) => Error::new(code, error.detail),
             None => {
@@ -323,10 +311,11 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_code_keeps_its_released_name_in_logs() {
-        let error = ErrorCode::OutOfRange.because("x");
-        assert_eq!(format!("{error:?}"), "Error { code: PastEnd, detail: \"x\", cause: None }");
-        assert_eq!(format!("{:?}", ErrorCode::Corrupt), "Corrupt");
+    fn the_quota_that_refuses_is_known_after_the_wire() {
+        for cause in [Cause::DirectoryQuota(7), Cause::OwnerQuota(fs::OwnerResource::Bytes)] {
+            let error = ErrorCode::QuotaExceeded.because("x").caused_by(cause);
+            assert_eq!(Error::from(fs::Error::from(error.clone())), error);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use cairn_proto::fs::{FileKind, TreeUsage};
 use cairn_proto::store::DirUsage;
 use cairn_proto::units::size;
-use cairn_proto::{ErrorCode, ROOT_INODE, path};
+use cairn_proto::{Cause, ErrorCode, ROOT_INODE, path};
 
 use crate::accounting::{claims, dir_usage, portion};
 use crate::error::ApplyResult;
@@ -65,13 +65,10 @@ pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, change: UsageDelta
         return Ok(());
     }
     let shown = path::shown(&dir_usage::path_of(batch, id)?);
-    Err(ErrorCode::QuotaExceeded.because(format!("{shown} {detail}")).into())
-}
-
-/// Whether the `detail` of such a rejection names this limit.
-pub(crate) fn is_rejection_by(limit: &TreeUsage, detail: &str) -> bool {
-    let rest = detail.strip_prefix(&*path::shown(&limit.path));
-    rest.is_some_and(|rest| rest.starts_with(" would h") || rest.starts_with(" holds "))
+    Err(ErrorCode::QuotaExceeded
+        .because(format!("{shown} {detail}"))
+        .caused_by(Cause::DirectoryQuota(id))
+        .into())
 }
 
 /// Returns the limits that hold in a directory: its own and those further up, the nearest first.

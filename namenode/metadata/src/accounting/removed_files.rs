@@ -81,9 +81,9 @@ pub fn recorded_openers(view: &dyn View, file: u64) -> Result<Vec<u64>, StoreErr
 
 /// Which quotas lack room.
 #[derive(Clone, Copy)]
-pub enum Shortage<'a> {
-    /// The one that has rejected a change with this detail.
-    Rejected(&'a str),
+pub enum Shortage {
+    /// That of the directory with this inode, which has rejected a change.
+    Rejected(u64),
     /// Those at and above a directory that have fewer bytes left.
     Needed {
         /// The directory.
@@ -94,7 +94,7 @@ pub enum Shortage<'a> {
 }
 
 /// Returns the files without names that take room below these quotas.
-pub fn charged_to(view: &dyn View, shortage: Shortage<'_>) -> Result<Vec<u64>, StoreError> {
+pub fn charged_to(view: &dyn View, shortage: Shortage) -> Result<Vec<u64>, StoreError> {
     let mut full = Vec::new();
     if let Shortage::Needed { quota, bytes } = shortage {
         full = limits::above_inode(view, quota)?;
@@ -109,7 +109,7 @@ pub fn charged_to(view: &dyn View, shortage: Shortage<'_>) -> Result<Vec<u64>, S
     }
 
     let lacks_room = |limit: &TreeUsage| match shortage {
-        Shortage::Rejected(detail) => limits::is_rejection_by(limit, detail),
+        Shortage::Rejected(directory) => limit.inode == directory,
         Shortage::Needed { .. } => full.iter().any(|full| full.inode == limit.inode),
     };
     select(&crate::unlinked(view, 0, MAX_CLOSED_INODES)?, |id| match records::inode(view, id)? {

@@ -6,8 +6,8 @@
 
 use std::ops::{ControlFlow, Range};
 
-use cairn_proto::fs::{Command, Outcome, outcome};
-use cairn_proto::limits::{CALL_KEEP_SECONDS, MAX_KEPT_CALL_BYTES};
+use cairn_proto::fs::{self, Command, Outcome, file_outcome, outcome};
+use cairn_proto::limits::{CALL_KEEP_SECONDS, LEVEL_0_7, MAX_KEPT_CALL_BYTES};
 use cairn_proto::store::OutcomeCall;
 use prost::Message;
 
@@ -38,7 +38,7 @@ pub(crate) fn find(view: &dyn View, call: u64) -> Result<Option<Outcome>, StoreE
 /// Records the outcome of a command.
 pub(crate) fn record(batch: &mut Batch, command: &Command, outcome: &Outcome) -> Result<(), StoreError> {
     let place = key::two(command.session, command.seq);
-    let mut bytes = outcome.encode_to_vec();
+    let mut bytes = encode(batch.meta.feature_level, outcome);
     let has_failed = matches!(outcome.result, Some(outcome::Result::Error(_)) | None);
     let (call, level) = (if has_failed { 0 } else { command.call }, batch.meta.feature_level);
     if call != 0 && level >= LEVEL_0_2 {
@@ -50,6 +50,41 @@ pub(crate) fn record(batch: &mut Batch, command: &Command, outcome: &Outcome) ->
     }
     batch.set(Table::Outcome, &place, bytes);
     Ok(())
+}
+
+/// Returns an outcome as it is stored.
+fn encode(feature_level: u32, outcome: &Outcome) -> Vec<u8> {
+    if feature_level >= LEVEL_0_7 {
+        return outcome.encode_to_vec();
+    }
+
+    // Namenodes of version 0.6.0 have to store the same bytes, and do not know which directory's quota has refused.
+    let mut stored = outcome.clone();
+    visit_errors(&mut stored, &mut |error| error.quota_directory = 0);
+    stored.encode_to_vec()
+}
+
+/// Calls `visit` with the error of a command, or with those of its parts.
+fn visit_errors(outcome: &mut Outcome, visit: &mut dyn FnMut(&mut fs::Error)) {
+    match &mut outcome.result {
+        Some(outcome::Result::Error(error)) => visit(error),
+        Some(outcome::Result::Commit(commit)) => {
+            for file in &mut commit.files {
+                if let Some(file_outcome::Result::Error(error)) = &mut file.result {
+                    visit(error);
+                }
+            }
+        }
+        Some(
+            outcome::Result::DelegatedOps(fs::DelegatedOpsOutcome { outcomes, .. })
+            | outcome::Result::Transaction(fs::TransactionDone { outcomes }),
+        ) => outcomes.iter_mut().for_each(|outcome| visit_errors(outcome, visit)),
+        Some(
+            outcome::Result::RemovedStep(fs::RemovedStep { kept, .. })
+            | outcome::Result::TreeRemoved(fs::TreeRemoved { kept, .. }),
+        ) => kept.iter_mut().filter_map(|entry| entry.error.as_mut()).for_each(visit),
+        _ => {}
+    }
 }
 
 /// Adds an outcome to the queue, and deletes the oldest ones if their time is over, or the queue exceeds `max_bytes`.

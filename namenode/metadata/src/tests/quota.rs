@@ -291,6 +291,7 @@ fn quotas_are_roots_to_set_and_go_with_their_directory() {
 #[test]
 fn a_refused_command_is_remembered_as_refused() {
     let mut cluster = TestCluster::new();
+    cluster.upgrade(cairn_proto::limits::FEATURE_LEVEL);
     cluster.mkdir("q").unwrap();
     cluster.limit("q", Some(0), None).unwrap();
     let create = Op::Create(CreateFile { at: at("q/f"), mode: 0o644, ..CreateFile::default() });
@@ -383,4 +384,25 @@ fn admitted_bytes_exceed_a_quota_only_up_to_the_maximum_overdraft() {
     cluster.assert_sound();
     cluster.unlink("q/f");
     cluster.rename("outside", "q/moved", RenameMode::Replace).unwrap();
+}
+
+#[test]
+fn a_refusal_names_the_directory_of_its_quota_but_level_14_does_not_store_it() {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(cairn_proto::limits::LEVEL_0_6);
+    let outer = cluster.mkdir("outer").unwrap().inode;
+    cluster.mkdir("outer/inner").unwrap();
+    cluster.limit("outer", None, Some(5)).unwrap();
+    cluster.limit("outer/inner", None, Some(1000)).unwrap();
+
+    let refused = cluster.filled("outer/inner/f", 10).unwrap_err();
+    assert_eq!(refused.cause, Some(cairn_proto::Cause::DirectoryQuota(outer)));
+
+    let place = crate::key::two(cluster.session, cluster.seq);
+    let stored = cluster.view(|view| view.get(Table::Outcome, &place).unwrap().unwrap());
+    let error = Error { cause: None, ..refused }.into();
+    let result = Some(file_outcome::Result::Error(error));
+    let files = vec![cairn_proto::fs::FileOutcome { result, ..Default::default() }];
+    let expected = outcome::Result::Commit(cairn_proto::fs::CommitOutcome { files });
+    assert_eq!(Outcome::decode(&stored[..]).unwrap().result, Some(expected));
 }

@@ -237,10 +237,11 @@ fn the_quota_of_a_directory_applies_too_and_its_refusal_counts_nothing() {
         fs::SetQuota { at: at("d"), max_names: Some(1), max_bytes: Some(100), ..Default::default() };
     run_as_root(&mut cluster, Op::SetQuota(request)).unwrap();
 
+    let cause = cairn_proto::Cause::DirectoryQuota(cluster.stat("d").unwrap().inode);
     let chunk = cluster.allocate();
     for refused in [cluster.create("d/g"), cluster.commit(file, vec![extent(100, chunk, 0, 1)])] {
         let error = refused.unwrap_err();
-        assert_eq!((error.code, error.cause), (ErrorCode::QuotaExceeded, None));
+        assert_eq!((error.code, error.cause), (ErrorCode::QuotaExceeded, Some(cause)));
     }
     assert_eq!(totals(&cluster, anna()), (100, 2));
 }
