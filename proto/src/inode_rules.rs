@@ -14,6 +14,8 @@ use crate::{Error, ErrorCode, Result, path};
 pub const SETUID: u32 = 0o4000;
 /// The set-group-id bit.
 pub const SETGID: u32 = 0o2000;
+/// The sticky bit; see [`StickyRule`].
+pub const STICKY: u32 = 0o1000;
 const GROUP_EXECUTE: u32 = 0o010;
 /// The nine permission bits of a mode.
 const PERMISSIONS: u32 = 0o777;
@@ -28,6 +30,27 @@ pub fn in_group(cred: &Cred, gid: u32) -> bool {
 /// Whether the user is neither root nor in the group, and so may not make a program run with it.
 pub fn is_outsider(cred: &Cred, gid: u32) -> bool {
     cred.uid != 0 && !in_group(cred, gid)
+}
+
+/// In a directory with the sticky bit, only root, its owner and an entry's owner may remove or rename that entry.
+#[derive(Debug, Clone, Copy)]
+pub struct StickyRule {
+    /// The directory's mode.
+    pub mode: u32,
+    /// The directory's owner.
+    pub uid: u32,
+}
+
+impl StickyRule {
+    /// Whether the user may remove only its own entries.
+    pub fn restricts(self, cred: &Cred) -> bool {
+        self.mode & STICKY != 0 && cred.uid != 0 && cred.uid != self.uid
+    }
+
+    /// Whether the user may not remove an entry of `entry_uid`.
+    pub fn forbids(self, cred: &Cred, entry_uid: u32) -> bool {
+        self.restricts(cred) && cred.uid != entry_uid
+    }
 }
 
 /// What a directory hands down to its new entries.
@@ -207,6 +230,16 @@ mod tests {
     fn created(default_acl: &[u8], kind: FileKind, mode: u32, umask: u32) -> Inherited {
         let parent = Parent { mode: 0, gid: 0, default_acl: &Bytes::copy_from_slice(default_acl) };
         inherit(&Cred::root(), parent, NewInode { kind, mode, gid: 0, umask })
+    }
+
+    #[test]
+    fn a_sticky_directory_lets_only_root_and_the_two_owners_remove_an_entry() {
+        let forbidden = |mode| {
+            let rule = StickyRule { mode, uid: 1 };
+            [0, 1, 2, 3].map(|uid| rule.forbids(&Cred { uid, ..Cred::default() }, 2))
+        };
+        assert_eq!(forbidden(0o1777), [false, false, false, true]);
+        assert_eq!(forbidden(0o777), [false; 4]);
     }
 
     #[test]

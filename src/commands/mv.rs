@@ -6,8 +6,8 @@ use cairn_cli::output;
 use cairn_cli::path_error::{At, PathError};
 use cairn_cli::paths::{ClusterPath, address};
 use cairn_engine::filesystem::Access;
-use cairn_engine::filesystem::inheritance::STICKY;
 use cairn_engine::{Error, ErrorCode, Metadata};
+use cairn_proto::inode_rules::StickyRule;
 use cairn_transfer::pattern;
 use cairn_transfer::tree::leads_to;
 use clap::Args;
@@ -91,7 +91,7 @@ async fn blamed(
         ErrorCode::PermissionDenied | ErrorCode::NotPermitted => {
             match client.files.access(&from.parent(), Access::WRITE).await {
                 Ok(parent) => {
-                    parent.mode & STICKY != 0 && ![0, parent.uid, moved.uid].contains(&client.cred().uid)
+                    StickyRule { mode: parent.mode, uid: parent.uid }.forbids(client.cred(), moved.uid)
                 }
                 Err(_) => true,
             }

@@ -6,11 +6,11 @@
 
 use std::sync::atomic::Ordering;
 
-use cairn_engine::filesystem::inheritance::STICKY;
 use cairn_engine::filesystem::{Location, is_draft_name};
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, Cred, FileKind, Mkdir, Rmdir, Unlink};
+use cairn_proto::inode_rules::STICKY;
 use cairn_proto::limits::MAX_TRANSACTION;
 use cairn_proto::path::by_inode;
 

@@ -3,10 +3,10 @@
 //! Such a directory is never removed, because the next object would bring it back without that. S3 clients delete and
 //! recreate directory keys in passing, as Spark does to overwrite a table.
 
-use cairn_engine::filesystem::inheritance::{SETGID, STICKY};
 use cairn_proto::Result;
 use cairn_proto::acl::{self, Acl};
 use cairn_proto::fs::{Attr, Cred, ListSchedules, answer, query};
+use cairn_proto::inode_rules::{SETGID, STICKY};
 use cairn_proto::policy::Policy;
 
 use crate::gateway::Gateway;

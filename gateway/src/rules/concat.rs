@@ -9,9 +9,9 @@ use std::ops::Range;
 
 use cairn_engine::FileSystem;
 use cairn_engine::filesystem::Access;
-use cairn_engine::filesystem::inheritance::STICKY;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, CloneRange, ExpectedInode, NodeRef, Unlink, clone_range, outcome};
+use cairn_proto::inode_rules::StickyRule;
 use cairn_proto::limits::MAX_TRANSACTION;
 use cairn_proto::path::by_inode;
 use cairn_proto::{Error, ErrorCode, Result, snapshot};
@@ -94,7 +94,8 @@ impl Concat {
             let end = at.path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
             let parent = NodeRef { inode: at.inode, path: at.path.slice(..end) };
             let parent = self.files.access(parent, Access::WRITE | Access::EXECUTE).await?;
-            if parent.mode & STICKY != 0 && ![0, parent.uid, attr.uid].contains(&self.files.cred().uid) {
+            let sticky = StickyRule { mode: parent.mode, uid: parent.uid };
+            if sticky.forbids(self.files.cred(), attr.uid) {
                 return Err(ErrorCode::NotPermitted.because("the directory of a source is sticky"));
             }
         }

@@ -2,9 +2,10 @@
 
 use cairn_engine::Metadata;
 use cairn_proto::acl::{Entries, Scope, Tag};
+use cairn_proto::inode_rules::STICKY;
 
 use super::Hdfs;
-use super::permission::{ALL, Required, STICKY, require_owner};
+use super::permission::{ALL, Required, require_owner};
 use super::status::PERMISSION_BITS;
 use crate::exception::{At, Exception, Result};
 use crate::proto::acl_entry::{AclEntryScope, AclEntryType};

@@ -8,6 +8,7 @@
 use std::fmt;
 
 use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
+use cairn_proto::inode_rules::{STICKY, StickyRule};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
 use super::{Hdfs, quota};
@@ -24,8 +25,6 @@ pub const EXECUTE: u32 = 1;
 /// All three.
 pub const ALL: u32 = 7;
 
-/// The sticky bit.
-pub const STICKY: u32 = 0o1000;
 /// HDFS's names for the sets of permissions.
 const ACTIONS: [&str; 8] =
     ["NONE", "EXECUTE", "WRITE", "WRITE_EXECUTE", "READ", "READ_EXECUTE", "READ_WRITE", "ALL"];
@@ -109,8 +108,8 @@ impl ResolvedPath {
             (self.inodes.get(self.length - 1), self.inodes.get(self.length.wrapping_sub(2)));
         if let (Some(target), Some(parent)) = (target, parent)
             && required.parent & WRITE != 0
-            && parent.attr.mode & STICKY != 0
-            && ![parent.attr.uid, target.attr.uid].contains(&caller.cred.uid)
+            && (StickyRule { mode: parent.attr.mode, uid: parent.attr.uid })
+                .forbids(&caller.cred, target.attr.uid)
         {
             let user = &caller.user;
             let text =

@@ -2,8 +2,8 @@
 
 use cairn_proto::acl::Acl;
 use cairn_proto::fs::{Cred, FileKind};
-use cairn_proto::inode_rules::in_group;
-pub(crate) use cairn_proto::inode_rules::{SETGID, SETUID};
+pub(crate) use cairn_proto::inode_rules::{SETGID, SETUID, STICKY};
+use cairn_proto::inode_rules::{StickyRule, in_group};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, Result, path};
 
@@ -14,8 +14,10 @@ pub(crate) const WRITE: u32 = 2;
 /// Search permission of a directory.
 pub(crate) const SEARCH: u32 = 1;
 
-/// The sticky bit.
-pub(crate) const STICKY: u32 = 0o1000;
+/// Returns the rule on whose entries users may remove from a directory.
+pub(crate) fn sticky_rule(directory: &Inode) -> StickyRule {
+    StickyRule { mode: directory.mode, uid: directory.uid }
+}
 
 /// Returns an error unless `cred` has all permissions in `wanted`.
 pub(crate) fn require(cred: &Cred, inode: &Inode, wanted: u32, what: &str) -> Result<()> {
@@ -78,8 +80,7 @@ pub(crate) fn require_add(cred: &Cred, directory: &Inode) -> Result<()> {
 /// Returns an error unless `cred` may remove the name of `victim` from `directory`.
 pub(crate) fn require_remove(cred: &Cred, directory: &Inode, victim: &Inode) -> Result<()> {
     require_add(cred, directory)?;
-    let sticky = directory.mode & STICKY != 0;
-    if sticky && cred.uid != 0 && cred.uid != directory.uid && cred.uid != victim.uid {
+    if sticky_rule(directory).forbids(cred, victim.uid) {
         return Err(ErrorCode::NotPermitted.because("the directory is sticky"));
     }
     Ok(())

@@ -12,7 +12,9 @@ use crate::key;
 use crate::levels::LEVEL_0_2;
 use crate::namespace::entry::remove_entry;
 use crate::namespace::link;
-use crate::namespace::permission::{READ, SEARCH, STICKY, WRITE, permits, require, require_remove};
+use crate::namespace::permission::{
+    READ, SEARCH, STICKY, WRITE, permits, require, require_remove, sticky_rule,
+};
 use crate::records::{self, InodeRef};
 use crate::sessions::delegation;
 use crate::snapshot::{self, index, mirror};
@@ -197,8 +199,7 @@ impl<'a> Step<'a> {
             let mut file = InodeRef { id, inode: batch.inode(id)? };
             self.cred().map_or(Ok(()), |cred| require_remove(cred, &parent.inode, &file.inode))?;
             if let Rule::PurgeOwn(cred) | Rule::Expire(cred) = self.rule
-                && level.is_sticky
-                && ![parent.inode.uid, file.inode.uid].contains(&cred.uid)
+                && sticky_rule(&parent.inode).forbids(cred, file.inode.uid)
             {
                 return self.keep_protected();
             }

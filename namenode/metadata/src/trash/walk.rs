@@ -11,7 +11,7 @@ use cairn_proto::store::{Inode, Meta};
 use super::expiry::{gives_way, item_after};
 use super::{items, names};
 use crate::data::extents;
-use crate::namespace::permission::STICKY;
+use crate::namespace::permission::sticky_rule;
 use crate::namespace::removal::{first_entry, is_protected};
 use crate::records::{self, InodeRef};
 use crate::snapshot::coverage::{self, Reader};
@@ -230,6 +230,6 @@ fn outlasts_purge(view: &dyn View, user: &Cred, directory: u64, id: u64) -> Resu
         return is_protected(view, user, id, &inode);
     }
 
-    let guards = |parent: Inode| parent.mode & STICKY != 0 && parent.uid != user.uid;
-    Ok(inode.uid != user.uid && records::inode(view, directory)?.is_some_and(guards))
+    let guards = |parent: Inode| sticky_rule(&parent).forbids(user, inode.uid);
+    Ok(records::inode(view, directory)?.is_some_and(guards))
 }

@@ -6,7 +6,7 @@
 use cairn_proto::fs::Cred;
 use cairn_proto::store::{Inode, InodeRights, RemovedName};
 
-use crate::namespace::permission::{READ, SEARCH, STICKY, WRITE, permits, require_remove};
+use crate::namespace::permission::{READ, SEARCH, WRITE, permits, require_remove, sticky_rule};
 
 /// The bits with which the group and the others list and search a directory.
 const PUBLIC: u32 = 0o055;
@@ -51,8 +51,7 @@ pub(in crate::trash) fn could_remove(cred: &Cred, record: &RemovedName, known: u
 
 /// Whether a user could have found and removed all entries of a directory, whoever owns them.
 pub(super) fn could_empty(cred: &Cred, directory: &Inode) -> bool {
-    permits(cred, directory, READ | WRITE | SEARCH)
-        && (directory.mode & STICKY == 0 || [0, directory.uid].contains(&cred.uid))
+    permits(cred, directory, READ | WRITE | SEARCH) && !sticky_rule(directory).restricts(cred)
 }
 
 /// Whether a present guard admits only the restoring user, or only those whom a former one has admitted.
