@@ -11,6 +11,7 @@ mod confinement;
 mod delegation;
 mod forgetting;
 mod fsck;
+mod levels;
 mod listing_details;
 mod locks;
 mod model;

@@ -8,7 +8,7 @@ use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::if_exists;
 use cairn_engine::fs::RemovedNames;
-use cairn_metadata::trash::selection::{Entry, Reach, Step};
+use cairn_metadata::trash::selection::{Entry, Reach, Selection, Step};
 use clap::Args;
 use futures::StreamExt;
 
@@ -56,8 +56,7 @@ async fn empty_named(client: &Client, arguments: &[OsString]) -> Result<()> {
         finder.find(argument, Scope { number: None, reach }, &mut found).await?;
     }
 
-    let level = client.cluster().fs_stats().await?.feature_level;
-    purge(client, found.selections.iter().flat_map(|selection| selection.purge_steps(level)).collect()).await;
+    purge(client, found.selections.iter().flat_map(Selection::purge_steps).collect()).await;
     Ok(())
 }
 
@@ -73,8 +72,7 @@ async fn empty_own(client: &Client, finder: &Finder<'_>) -> Result<()> {
     purge(client, finder.lines().await?.iter().filter_map(only_own).collect()).await;
 
     let rest = finder.catalog(&ClusterPath::new(b"/")).await?;
-    let level = client.cluster().fs_stats().await?.feature_level;
-    purge(client, Vec::from_iter(rest.unlisted_of(uid, level))).await;
+    purge(client, Vec::from_iter(rest.unlisted_of(uid))).await;
 
     if finder.lines().await?.iter().any(|line| !line.is_item() && line.uid != uid) {
         client.report.note("the items of other users stay; name them, or give --all as root");

@@ -67,7 +67,6 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
         return Err(Usage("--to must be a directory when several items are restored".into()).into());
     }
 
-    let feature_level = client.cluster().fs_stats().await?.feature_level;
     let mut taken = BTreeSet::new();
     for mut selection in found.selections {
         // The selection of an earlier argument may have reached back to this one.
@@ -80,7 +79,7 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
         let from = ClusterPath::new(&selection.path);
         let to = to.as_ref().map(|to| if into { to.below(from.name().unwrap_or(b"")) } else { to.clone() });
         let restoring = Restoring { client: &client, args: &args, selection: &selection, from, to };
-        if restoring.run(feature_level).await? == Outcome::Taken {
+        if restoring.run().await? == Outcome::Taken {
             taken.extend(selection.entries.iter().map(Entry::released_id));
         }
     }
@@ -133,7 +132,7 @@ impl Restoring<'_> {
         self.selection.entries.first().is_some_and(|top| top.is_item() && top.path == self.selection.path)
     }
 
-    async fn run(&self, feature_level: u32) -> Result<Outcome> {
+    async fn run(&self) -> Result<Outcome> {
         let advice = Advice { report: &self.client.report, to: self.to.as_ref() };
         if self.selection.entries.is_empty() {
             advice.on_total_loss(self.selection);
@@ -144,8 +143,8 @@ impl Restoring<'_> {
             self.show().await?;
         } else if !self.may_enter().await {
             return Ok(Outcome::Refused);
-        } else if let Err(error) = self.put_back(feature_level).await {
-            self.client.report.failed(refusal(self.aim(), error, self.args));
+        } else if let Err(error) = self.put_back().await {
+            self.client.report.failed(self.item_refusal(self.aim(), error));
             return Ok(Outcome::Refused);
         }
         advice.on_selection(self.selection);
@@ -221,10 +220,10 @@ impl Restoring<'_> {
         false
     }
 
-    async fn put_back(&self, feature_level: u32) -> Result<(), Error> {
+    async fn put_back(&self) -> Result<(), Error> {
         let mut sum = RemovedStep::default();
         let mut failed = 0;
-        for step in self.selection.steps(feature_level) {
+        for step in self.selection.steps() {
             let (number, path) = match step {
                 Step::Item { number, path } => (number, path),
                 Step::Names(names) => {
@@ -238,7 +237,7 @@ impl Restoring<'_> {
                 Err(error) if path == self.selection.path => return Err(error),
                 Err(error) => {
                     failed += 1;
-                    self.client.report.failed(refusal(&self.aim_of(&path), error, self.args));
+                    self.client.report.failed(self.item_refusal(&self.aim_of(&path), error));
                 }
                 Ok(()) => {}
             }
@@ -293,13 +292,22 @@ impl Restoring<'_> {
         Ok(())
     }
 
+    /// As [`refusal`], for an item. The namenodes name the options for a missing directory only if a removed name needs it.
+    fn item_refusal(&self, path: &ClusterPath, error: Error) -> String {
+        if error.code != ErrorCode::NotFound || self.args.parents {
+            return refusal(path, error);
+        }
+        let way_out = "its directory is gone: recreate it with -p, or restore it elsewhere with --to";
+        format!("{} ({way_out})", path.fails(error))
+    }
+
     /// Reports the sum of all steps. `failed` items have been reported.
     fn report(&self, done: RemovedStep, failed: usize) {
         let (report, aim) = (&self.client.report, self.aim());
         let staying = done.kept.len() + failed;
         for entry in done.kept.into_iter().take(MAX_REPORTED) {
             let error = Error::from(entry.error.unwrap_or_default());
-            report.failed(refusal(&ClusterPath::new(&entry.path), error, self.args));
+            report.failed(refusal(&ClusterPath::new(&entry.path), error));
         }
 
         let restored = format!("{aim}: restored {}", self.summary(done.names, done.bytes));
@@ -315,14 +323,7 @@ impl Restoring<'_> {
 }
 
 /// Describes why a path was not restored, with the option that helps.
-fn refusal(path: &ClusterPath, error: Error, args: &Restore) -> String {
-    let way_out = match error.code {
-        _ if error.detail.ends_with(" --to") => "",
-        ErrorCode::Exists => " (name another place with --to)",
-        ErrorCode::NotFound if !args.parents => {
-            " (its directory is gone: recreate it with -p, or restore it elsewhere with --to)"
-        }
-        _ => "",
-    };
+fn refusal(path: &ClusterPath, error: Error) -> String {
+    let way_out = if error.code == ErrorCode::Exists { " (name another place with --to)" } else { "" };
     format!("{}{way_out}", path.fails(error))
 }

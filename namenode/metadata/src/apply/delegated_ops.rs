@@ -15,7 +15,7 @@ use cairn_proto::store::Session;
 use prost::Message;
 
 use crate::accounting::portion;
-use crate::apply::{late_ops, late_ops_0_5, operation};
+use crate::apply::{late_ops, operation, unmarked_ops};
 use crate::error::{ApplyResult, NOTHING, refusal};
 use crate::levels::{COMMIT_RECORDS, LEVEL_0_2, LEVEL_0_3, LEVEL_0_5};
 use crate::namespace::resolve::node_ref;
@@ -45,7 +45,7 @@ pub(crate) fn series(
     if record.may_regain {
         let level = batch.meta.feature_level;
         let unmarked = request.ops.iter().filter(|op| late_ops::lateness(level, op) == Lateness::None);
-        late_ops_0_5::regain(batch, session, unmarked)?;
+        unmarked_ops::regain(batch, session, unmarked)?;
     }
 
     batch.client_assigned = Some(ClientAssigned {
@@ -116,14 +116,14 @@ fn attempt(batch: &mut Batch, sender: &Sender, delegated_op: &DelegatedOp) -> Ap
 
     let outcome = operation::attempt(batch, |batch| {
         if has_rules_0_5 {
-            late_ops_0_5::spare_later_work(batch, session, delegated_op)?;
+            unmarked_ops::spare_later_work(batch, session, delegated_op)?;
         }
         late_ops::admit(batch, sender, delegated_op)?;
         if lateness == Lateness::Check { Ok(NOTHING) } else { perform(batch, cred, session, delegated_op) }
     })?;
 
     if has_rules_0_5 && matches!(outcome.result, Some(outcome::Result::Error(_))) {
-        late_ops_0_5::bar_directories(batch, session, delegated_op)?;
+        unmarked_ops::bar_directories(batch, session, delegated_op)?;
     }
     Ok(outcome)
 }

@@ -3,9 +3,9 @@
 mod acts;
 mod delegated_ops;
 mod late_ops;
-mod late_ops_0_5;
 mod operation;
 mod transaction;
+mod unmarked_ops;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Command, CommandBatch, Cred, FileKind, InitializeCluster, Outcome, outcome};

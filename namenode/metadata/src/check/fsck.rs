@@ -11,7 +11,7 @@ use cairn_proto::fs::{
     ChunkProblem, ChunkState, Cred, Extent, FileKind, FsckChunks, FsckChunksReply, FsckFile, FsckFileReply,
     FsckNode, FsckNodeReply, FsckOwners, FsckOwnersReply, OwnerUsage, PlacedReplica, answer,
 };
-use cairn_proto::limits::{LEVEL_0_6, MAX_LAYOUT_PAGE};
+use cairn_proto::limits::MAX_LAYOUT_PAGE;
 use cairn_proto::store::{Chunk, Meta, OwnerTotal};
 
 use super::policies;
@@ -24,7 +24,7 @@ use crate::namespace::resolve::resolve;
 use crate::owners::{Record, totals};
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
-use crate::{key, require_level, restore};
+use crate::{key, restore};
 
 /// Maximum number of chunks in a page of chunks, and in a page of a datanode.
 const MAX_PAGE: usize = 256;
@@ -245,7 +245,6 @@ pub(crate) fn node(view: &dyn View, cred: &Cred, request: &FsckNode) -> ApplyRes
 pub(crate) fn owners(view: &dyn View, cred: &Cred, request: &FsckOwners) -> ApplyResult<answer::Result> {
     root_only(cred)?;
     let meta = records::meta(view)?.unwrap_or_default();
-    require_level(&meta, LEVEL_0_6)?;
 
     let totals::Page { sums, next } =
         totals::page(view, request.from..meta.owners_counted_below, MAX_SUMMED)?;

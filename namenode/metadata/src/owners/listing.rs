@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Cred, ListOwners, Owner, OwnerLimit, OwnerList, OwnerUsage, answer};
-use cairn_proto::limits::{LEVEL_0_6, MAX_OWNER_PAGE};
+use cairn_proto::limits::MAX_OWNER_PAGE;
 use cairn_proto::owner_quota::FIRST_DEFAULT_UID;
 use cairn_proto::store::OwnerTotal;
 
 use crate::error::ApplyResult;
 use crate::owners::{Record, is_counting};
+use crate::records;
 use crate::store::{StoreError, View};
-use crate::{records, require_level};
 
 /// Answers with the owners that the request names, or with a page of all.
 pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListOwners) -> ApplyResult<answer::Result> {
     let meta = records::meta(view)?.unwrap_or_default();
-    require_level(&meta, LEVEL_0_6)?;
     check(cred, &request.owners)?;
 
     let mut list = OwnerList {

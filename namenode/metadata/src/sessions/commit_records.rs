@@ -8,7 +8,6 @@ use cairn_proto::fs::{Cred, FileKind, NodeRef};
 
 use crate::accounting::dir_usage;
 use crate::error::ApplyError;
-use crate::levels::COMMIT_RECORDS;
 use crate::namespace::resolve::resolve;
 use crate::sessions::delegated_tree::children;
 use crate::store::{StoreError, Table, View};
@@ -17,16 +16,14 @@ use crate::{key, records};
 /// Returns the sessions that may have commits on record that are not applied, each with the number of its last
 /// delegated operation that is.
 pub fn recording_sessions(view: &dyn View) -> Result<BTreeMap<u64, u64>, StoreError> {
-    let mut found = BTreeMap::new();
-    if records::meta(view)?.is_none_or(|meta| meta.feature_level < COMMIT_RECORDS) {
-        return Ok(found);
-    }
     // A chunk is sealed only after its recorded commits are applied.
     let mut writers = BTreeSet::new();
     view.scan(Table::SessionChunk, &[], &[], &mut |at, _| {
         writers.extend(key::number(at, 0));
         ControlFlow::Continue(())
     })?;
+
+    let mut found = BTreeMap::new();
     for id in writers {
         // A file in a delegated directory has a reserved number, or was there before the delegation.
         if let Some(session) = records::session(view, id)?

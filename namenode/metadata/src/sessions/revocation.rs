@@ -119,7 +119,7 @@ pub(crate) fn regain(directory: &mut Inode, session: u64) -> bool {
     true
 }
 
-/// Whether a directory takes no further operations of the session (`apply::late_ops_0_5`).
+/// Whether a directory takes no further operations of the session (`apply::unmarked_ops`).
 pub(crate) fn is_barred(directory: &Inode, session: u64) -> bool {
     revocation_of(directory, session).is_some_and(|revoked| revoked.version == 0)
 }

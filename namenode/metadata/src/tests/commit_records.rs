@@ -112,9 +112,8 @@ fn recording(cluster: &TestCluster) -> BTreeMap<u64, u64> {
 #[test]
 fn only_a_session_with_delegated_files_and_an_open_chunk_may_have_some() {
     let mut dir = DelegatedDir::new();
-    let chunk = dir.cluster.allocate();
-    assert!(recording(&dir.cluster).is_empty(), "the feature level has no records");
     dir.cluster.upgrade(COMMIT_RECORDS);
+    let chunk = dir.cluster.allocate();
     dir.send_up_to(7, Vec::new());
     let mut cluster = dir.cluster;
     assert_eq!(recording(&cluster), BTreeMap::from([(cluster.session, 7)]));

@@ -118,7 +118,6 @@ fn an_upgraded_cluster_is_counted_in_steps_and_a_new_one_at_once() {
     cluster.leader(Op::IndexChunks(fs::IndexChunks {})).unwrap();
     let meta = cluster.view(|view| records::meta(view).unwrap().unwrap());
     assert_eq!((meta.owners_counted_below, meta.owner_version, totals(&cluster, anna)), (0, 0, (0, 0)));
-    assert_eq!(list(&cluster, named(&[anna])), Err(ErrorCode::NotSupported));
 
     cluster.upgrade(LEVEL_0_6);
     let mut seen = vec![totals(&cluster, anna)];

@@ -163,7 +163,7 @@ fn put_back(cluster: &mut TestCluster, selection: &Selection, to: &str) {
     let parents = !to.is_empty();
     let mut cursor = None;
 
-    for step in selection.steps(cluster.view(|view| crate::meta(view).unwrap().unwrap().feature_level)) {
+    for step in selection.steps() {
         let to = aim(step.path());
         let mut names = match step {
             Step::Names(names) => names,
@@ -178,9 +178,6 @@ fn put_back(cluster: &mut TestCluster, selection: &Selection, to: &str) {
 
         let to = bytes::Bytes::from(to.unwrap_or_default());
         let op = |names| Op::RestoreRemoved(RestoreRemoved { names: Some(names), to: to.clone(), parents });
-        if names.numbers.is_empty() {
-            assert_eq!(steps(cluster, names.clone(), op).1, []);
-        }
         while !names.numbers.is_empty() {
             let done = cluster.run(op(RemovedNames { cursor, ..names.clone() })).unwrap();
             let outcome::Result::RemovedStep(done) = done else { panic!("{done:?}") };

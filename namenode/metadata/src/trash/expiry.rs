@@ -259,12 +259,8 @@ impl Victims {
         let is_kept =
             |name| Ok(table::by_number(view, name)?.is_some_and(|name| name.record.tombstone.is_none()));
         let numbers = first_left(&mut self.names, is_kept)?;
-        if let Some(&last) = numbers.last() {
-            // Earlier levels can only drop all names up to a number.
-            let step = match meta.feature_level >= LEVEL_0_5 {
-                true => ExpireRemoved { numbers, ..ExpireRemoved::default() },
-                false => ExpireRemoved { last, is_early: true, ..ExpireRemoved::default() },
-            };
+        if !numbers.is_empty() {
+            let step = ExpireRemoved { numbers, ..ExpireRemoved::default() };
             return Ok(Some(mutation::Op::ExpireRemoved(step)));
         }
 

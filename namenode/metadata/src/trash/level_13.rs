@@ -1,47 +1,15 @@
-//! Restores by ranges of numbers: for clients of version 0.5.0 and earlier, and until an upgrade from that version is finalized.
+//! Restores by ranges of numbers, as clients up to version 0.5.0 have requested them. Logs of level 14 can hold these, too.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 
 use cairn_proto::fs::{Cred, Gap, RemovedCursor, RemovedNames, RemovedStep};
-use cairn_proto::sort::SharedSort;
 
 use super::names::restoration::{self, Restore};
 use super::names::table::{self, Entry};
 use super::names::{gaps, rights};
-use super::selection::{Selection, Step};
 use crate::error::ApplyResult;
 use crate::levels::LEVEL_0_5;
 use crate::txn::batch::Batch;
-
-/// Returns the steps for a selection, with one range for each process. The newest come first, and so a directory before its entries.
-pub(super) fn steps(selection: &Selection) -> Vec<Step> {
-    let mut steps = Vec::new();
-    let mut ranges: BTreeMap<Option<u64>, RemovedNames> = BTreeMap::new();
-    for entry in &selection.entries {
-        let own = match Step::of(entry) {
-            Step::Names(own) => own,
-            item => {
-                steps.push((entry.number, item));
-                continue;
-            }
-        };
-
-        match ranges.entry(own.remover) {
-            btree_map::Entry::Vacant(vacant) => _ = vacant.insert(own),
-            btree_map::Entry::Occupied(range) => {
-                let range = range.into_mut();
-                range.path = selection.path.clone();
-                range.first = range.first.min(own.first);
-                range.last = range.last.max(own.last);
-            }
-        }
-    }
-
-    steps.extend(ranges.into_values().map(|range| (range.last, Step::Names(range))));
-    steps.shared_sort_by_key(|(number, _)| Reverse(*number));
-    steps.into_iter().map(|(_, step)| step).collect()
-}
 
 /// Takes a step of a restore that has no list of numbers.
 pub(super) fn restore_range(

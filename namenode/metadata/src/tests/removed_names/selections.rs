@@ -192,7 +192,7 @@ fn a_directory_whose_files_gave_way_is_no_success() {
     assert_eq!(select(cluster, "/d").unwrap().losses, lacks("/d", 2, GapCause::Purged));
 
     let selection = catalog(cluster, "/d").select(b"/d", None, Reach::Purge).unwrap();
-    for step in selection.purge_steps(FEATURE_LEVEL) {
+    for step in selection.purge_steps() {
         let Step::Names(names) = step else { panic!("{step:?}") };
         cluster.run(Op::PurgeRemoved(names)).unwrap();
     }
@@ -270,13 +270,14 @@ fn only_its_own_path_lists_or_selects_a_journal() {
 }
 
 #[test]
-fn removals_join_before_an_upgrade_is_finalized() {
+fn removals_from_before_an_upgrade_join() {
     let cluster = &mut keeping_at(LEVEL_0_5);
     make(cluster, &["d/", "d/e/", "d/e/a", "d/b", "d/c"]);
     cluster.time_ns += MINUTE;
     remove_as(cluster, 1, &["d/e/", "d/e/a"]);
     discard(cluster, "d/c");
     remove_as(cluster, 2, &["d/", "d/b"]);
+    cluster.upgrade(FEATURE_LEVEL);
 
     let selection = select(cluster, "/d").unwrap();
     put_back(cluster, &selection, "");
@@ -287,7 +288,7 @@ fn removals_join_before_an_upgrade_is_finalized() {
 fn numbers_select_nothing_that_a_user_could_not_have_removed() {
     let cluster = &mut with_old(&["d/", "d/secret"]);
     remove(cluster, &["d/secret"]);
-    let Step::Names(names) = select(cluster, "/d").unwrap().steps(FEATURE_LEVEL).remove(0) else { panic!() };
+    let Step::Names(names) = select(cluster, "/d").unwrap().steps().remove(0) else { panic!() };
 
     cluster.cred = user(6);
     assert!(select(cluster, "/d").is_none());

@@ -14,13 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use cairn_proto::fs::{Removal, RemovalList, RemovedNames, RemovedState, TrashHorizon, TrashItem};
-use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::sort::SharedSort;
 
 pub use self::entry::{Contents, Entry, Stored};
 pub use self::losses::Loss;
 pub use self::pattern::Matches;
-use super::{level_13, sums};
+use super::sums;
 use crate::namespace::system_dirs::is_in;
 
 /// A file must be this much older than a removal to have surely been there: a mount may send the removal so much later.
@@ -139,10 +138,7 @@ impl Catalog {
         let top = path.strip_suffix(b"/").unwrap_or(path);
         let items = Vec::from_iter(items.iter().filter(|item| is_in(&item.path, top)).map(Entry::of_item));
 
-        // A leader of version 0.5.0 sends sums.
-        let (single, summed): (Vec<_>, Vec<_>) =
-            names.removals.iter().cloned().partition(|part| part.entry.is_some());
-        let mut parts = [single, sums::joined(summed)].concat();
+        let mut parts = names.removals.clone();
         parts.shared_sort_by_key(|part| part.last);
 
         let entries = merged(items, &parts);
@@ -163,13 +159,13 @@ impl Catalog {
 
     /// Returns the request that purges those of a user's names which no line of `cairn trash ls` shows: journals, tombstones and
     /// blank young names.
-    pub fn unlisted_of(&self, uid: u32, feature_level: u32) -> Option<Step> {
+    pub fn unlisted_of(&self, uid: u32) -> Option<Step> {
         let is_unlisted = |entry: &&Entry| {
             entry.state != RemovedState::Kept || (entry.is_young && entry.is_blank() && !entry.is_in_tree)
         };
         let own = self.entries.iter().filter(|entry| entry.uid == uid).filter(is_unlisted);
         let numbers = Vec::from_iter(own.map(|entry| entry.number));
-        (feature_level >= LEVEL_0_6 && !numbers.is_empty())
+        (!numbers.is_empty())
             .then(|| Step::Names(RemovedNames { path: "/".into(), numbers, ..RemovedNames::default() }))
     }
 
@@ -255,12 +251,8 @@ impl Selection {
         )
     }
 
-    /// Returns the requests for the entries, in their order, in a cluster with this feature level.
-    pub fn steps(&self, feature_level: u32) -> Vec<Step> {
-        if feature_level < LEVEL_0_6 {
-            return level_13::steps(self);
-        }
-
+    /// Returns the requests for the entries, in their order.
+    pub fn steps(&self) -> Vec<Step> {
         let are_names = |one: &Entry, other: &Entry| !one.is_item() && !other.is_item();
         let step = |run: &[Entry]| match run {
             [item] if item.is_item() => Step::of(item),
@@ -270,10 +262,10 @@ impl Selection {
     }
 
     /// Returns the requests that leave no name of it.
-    pub fn purge_steps(&self, feature_level: u32) -> Vec<Step> {
+    pub fn purge_steps(&self) -> Vec<Step> {
         let tombstones =
             (!self.tombstones.is_empty()).then(|| Step::Names(self.by_numbers(&self.tombstones)));
-        self.steps(feature_level).into_iter().chain(tombstones).collect()
+        self.steps().into_iter().chain(tombstones).collect()
     }
 
     fn by_numbers(&self, names: &[Entry]) -> RemovedNames {

@@ -1,7 +1,7 @@
-//! The rules of version 0.5.0 for delegated operations that follow a revocation. They apply below feature level 14, and to the
-//! mounts of that version, which do not say what is late. Namenodes must go on deciding alike, so nothing here may change.
+//! Delegated operations that follow a revocation, and that their client has not marked as late.
 //!
-//! [`super::late_ops`] has the present rules.
+//! Any mount can send such operations, and recovered commit records are never marked. Below feature level 14, marks are ignored.
+//! Stored logs are replayed with these rules, so a change needs a feature level. [`super::late_ops`] judges the marked ones.
 
 use std::collections::BTreeSet;
 
