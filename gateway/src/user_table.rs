@@ -18,13 +18,13 @@ use cairn_proto::fs::{Cred, ExpectedInode, NodeRef, RemoveXattr, SetXattr, Xattr
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 use tokio::time::Instant;
 
-/// The attribute that exists while somebody changes the table. Earlier versions rely on it alone.
+/// The attribute that exists while somebody changes the table.
 const LOCK: &[u8] = b"trusted.cairn.users.lock";
 /// Time after which a lock is removed: whoever took it has died.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two attempts to take the lock.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The kind of line for a group whose name has spaces. Earlier versions would reject the table for such a `group` line.
+/// The kind of line for a group whose name has spaces.
 const SPACED_GROUP: &str = "spaced-group";
 /// Number of the user and the group without rights.
 pub const NOBODY: u32 = 65_534;
@@ -196,9 +196,7 @@ impl Table {
             value: table.text().into(),
             ..SetXattr::default()
         };
-        if !cluster.supports_transactions().await {
-            return cluster.set_xattr(cred, set).await.map(|()| value);
-        }
+
         // The lock may have been taken from a holder that is only slow. The root's version also changes with its names.
         let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {

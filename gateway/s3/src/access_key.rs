@@ -9,9 +9,9 @@ use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
 use cairn_gateway::access_keys::{AccessKey, ISSUER};
 use cairn_gateway::config::s3::is_id;
+use cairn_proto::Result;
 use cairn_proto::credentials::{S3_SECRET, access_key_creation, access_key_file};
 use cairn_proto::fs::FileKind;
-use cairn_proto::{ErrorCode, Result};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
@@ -66,10 +66,6 @@ pub async fn create(
     issuer: Option<String>,
     limits: KeyLimits,
 ) -> Result<(String, String)> {
-    if !files.cluster().supports_transactions().await {
-        return Err(ErrorCode::NotSupported
-            .because("upgrade all namenodes first, then run `cairn admin finalize-upgrade`"));
-    }
     let (id, secret) = (random(ID_LENGTH, CAPITALS), random(SECRET_LENGTH, LETTERS));
     let protected = Protected { secret: secret.clone(), limits };
     let mut ops = access_key_creation(&id, protected.encode().into(), uid, gid);
@@ -108,7 +104,7 @@ mod tests {
         let limits = KeyLimits { read_only: true, ..KeyLimits::default() };
         let value = encoded(limits.clone());
         assert_eq!(Protected::decode(&value).unwrap().limits, limits);
-        assert!(String::from_utf8(value).is_err(), "version 0.4.0 would take it for a secret");
+        assert!(String::from_utf8(value).is_err(), "it could be taken for a plain secret");
 
         let later = br#"{"secret":"secret","limits":{"read_only":false,"prefix":"a"}}"#;
         assert!(Protected::decode(&[&[LIMITED][..], &later[..]].concat()).is_none());

@@ -2,7 +2,7 @@
 //!
 //! Creating, linking and renaming a file set its ctime, which no program can set back. Renaming a directory gives new keys
 //! to all files below it, and sets only the directory's ctime, as every new entry does. So a directory has a note of its
-//! path, and of the time since which it is known to be there. From feature level 11, the namenodes mark the note of a
+//! path, and of the time since which it is known to be there. The namenodes mark the note of a
 //! renamed directory with a final line feed. In doubt, the later time counts.
 
 use cairn_proto::fs::mutation::Op;

@@ -1,7 +1,7 @@
 //! The gateways' own directories in the cluster, below `/.s3`: access keys, and uploads that are not finished.
 //!
 //! Every user may create names among the uploads and change only their own, as in `/tmp`: a gateway does everything for a
-//! user with that user's rights. From feature level 12 on, the namenodes refuse that to other clients.
+//! user with that user's rights. The namenodes refuse that to other clients.
 
 use cairn_engine::FileSystem;
 use cairn_proto::Result;

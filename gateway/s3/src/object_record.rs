@@ -2,7 +2,7 @@
 //!
 //! The file may be changed through a mount later. So the record says of which content its entity tag, checksum and
 //! metadata are, and they count only for as long as the file has that size and time, and is not overwritten. The
-//! namenodes mark the record of an overwritten file with a final line feed; below feature level 11, they only count.
+//! namenodes mark the record of an overwritten file with a final line feed; older records compare a count instead.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};

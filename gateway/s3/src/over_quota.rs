@@ -7,7 +7,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_gateway::user_table::Table;
 use cairn_proto::fs::TreeUsage;
 use cairn_proto::sort::SharedSort;
 use futures::TryStreamExt;
@@ -43,14 +42,13 @@ pub async fn abort(gateway: &Arc<Gateway>) -> Result<()> {
 
 /// Returns the uploads that do not fit beside the files and the uploads with newer parts.
 async fn find(gateway: &Arc<Gateway>) -> Result<Vec<Upload>> {
-    let users = Table::load(&gateway.cluster, gateway.root.cred()).await?;
     let mut uploads: Vec<Upload> = upload::unfinished(gateway).try_collect().await?;
     uploads.shared_sort_by_key(|upload| Reverse(upload.attr.mtime_ns));
 
     let mut kept = Kept::default();
     let mut excess = Vec::new();
     for upload in uploads {
-        let (parts, quotas) = counted_parts(gateway, &users, &upload).await?;
+        let (parts, quotas) = counted_parts(gateway, &upload).await?;
         if !kept.try_add(&parts, &quotas) {
             excess.push(upload);
         }

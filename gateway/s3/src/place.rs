@@ -8,7 +8,6 @@ use cairn_proto::fs::{
     Attr, CloneRange, CreateFile, Cred, ExpectedInode, FileKind, NodeRef, Rename, RenameMode, SetAttr,
     clone_range, outcome,
 };
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::path::by_inode;
 use cairn_proto::policy::Policy;
 use cairn_proto::{ErrorCode, acl};
@@ -44,7 +43,7 @@ pub async fn place(call: &Call, new: NewObject, to: &ObjectPath) -> Result<Objec
     let (gateway, cred) = (&call.gateway, &call.caller.cred);
     (record.mtime_ns, record.overwrites, record.public) =
         (now_ns(), 0, wanted.canned == Some(Canned::Public));
-    record.tracked = gateway.cluster.has_feature_level(LEVEL_0_3).await;
+    record.tracked = true;
     let mut by_rename = false;
     // The name under which the file is created, if that is not its key. It is gone when the step is done.
     let mut temporary = None;

@@ -7,10 +7,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_gateway::user_table::Table;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{TreeUsage, Usage};
-use cairn_proto::limits::{LEVEL_0_4, MAX_PAYLOAD};
+use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::path::{by_inode, shown};
 use cairn_proto::units::size;
 use futures::TryStreamExt;
@@ -30,13 +29,12 @@ const COUNT_TTL: Duration = Duration::from_secs(1);
 async fn count_stored(ledger: &mut Ledger, gateway: &Arc<Gateway>) -> Result<()> {
     ledger.counted = None;
     ledger.admitted.retain(|pending| Arc::strong_count(pending) > 1);
-    let users = Table::load(&gateway.cluster, gateway.root.cred()).await?;
     let (mut uploads, mut stored) = (upload::unfinished(gateway), HashMap::new());
     while let Some(upload) = uploads.try_next().await? {
         let version = (upload.attr.inode, upload.attr.version);
         let pending = match ledger.stored.get(&version) {
             Some(known) => known.clone(),
-            None => counted_parts(gateway, &users, &upload).await?.0,
+            None => counted_parts(gateway, &upload).await?.0,
         };
         stored.insert(version, pending);
     }
@@ -45,12 +43,8 @@ async fn count_stored(ledger: &mut Ledger, gateway: &Arc<Gateway>) -> Result<()>
 }
 
 /// Returns the stored parts of an upload, and the quotas of its key; neither if the key cannot be written.
-pub async fn counted_parts(
-    gateway: &Arc<Gateway>,
-    users: &Table,
-    upload: &Upload,
-) -> Result<(Pending, Vec<TreeUsage>)> {
-    match parts_of(gateway, users, upload).await {
+pub async fn counted_parts(gateway: &Arc<Gateway>, upload: &Upload) -> Result<(Pending, Vec<TreeUsage>)> {
+    match parts_of(gateway, upload).await {
         Err(error) if error.0.status_code().is_some_and(|status| status.is_client_error()) => {
             Ok((Pending::default(), Vec::new()))
         }
@@ -58,21 +52,14 @@ pub async fn counted_parts(
     }
 }
 
-async fn parts_of(
-    gateway: &Arc<Gateway>,
-    users: &Table,
-    upload: &Upload,
-) -> Result<(Pending, Vec<TreeUsage>)> {
+async fn parts_of(gateway: &Arc<Gateway>, upload: &Upload) -> Result<(Pending, Vec<TreeUsage>)> {
     let Upload { attr, record, .. } = upload;
-    // Where users can write any record, it counts only if the uploader may write its key.
-    let is_trusted = gateway.cluster.has_feature_level(LEVEL_0_4).await;
-    let caller = if is_trusted { Caller::root() } else { Caller::in_table(users, attr.uid, attr.gid) };
-    let uploader = Call::new(gateway, caller, &record.bucket);
-    if !record.is_for(&record.bucket, &uploader.bucket(0).await?.attr) {
+    let call = Call::new(gateway, Caller::root(), &record.bucket);
+    if !record.is_for(&record.bucket, &call.bucket(0).await?.attr) {
         return Err(upload::no_such_upload());
     }
     let key = gateway.buckets.object(&record.bucket, &record.key)?;
-    uploader.check_writable(&key).await?;
+    call.check_writable(&key).await?;
     let Usage { tree, limits, .. } = usage_at(gateway, &key).await?;
     let directory = tree.unwrap_or_default().path;
     let parts = unless_missing(gateway.cluster.usage(gateway.root.cred(), by_inode(attr.inode)).await)?;

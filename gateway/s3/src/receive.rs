@@ -87,7 +87,7 @@ pub async fn check_class(call: &Call, object: &ObjectPath, class: Option<&str>) 
     let Some(name) = class else { return Ok(()) };
     let tier = policy_at(call, object, class).await?.tier;
     match call.gateway.cluster.check_storage_policy(tier.into()).await {
-        Err(error) if matches!(error.code, ErrorCode::Invalid | ErrorCode::NotSupported) => {
+        Err(error) if error.code == ErrorCode::Invalid => {
             bail!(InvalidStorageClass, "{name} is not available: {error}")
         }
         checked => checked.map_err(Into::into),

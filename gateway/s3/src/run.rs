@@ -25,8 +25,6 @@ use crate::{expiry, hidden, server, sweeper};
 
 /// Time for requests to end when the gateway stops. Clients repeat elsewhere what is cut off then.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time between two checks whether all namenodes know transactions.
-const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a gateway until `shutdown` turns true. `client` is the configuration for its connection to the cluster.
 pub fn run(
@@ -75,13 +73,6 @@ async fn serve(
 
 async fn connect(config: Config, client: cairn_engine::Config, process: Process) -> Result<Gateway> {
     let cluster = Cluster::connect(client).await?;
-    let mut is_reported = false;
-    while !cluster.supports_transactions().await {
-        if !std::mem::replace(&mut is_reported, true) {
-            tracing::info!("waiting until all namenodes run this version");
-        }
-        tokio::time::sleep(UPGRADE_CHECK_INTERVAL).await;
-    }
     let root = FileSystem::new(&cluster, &User::root());
     hidden::create(&root).await?;
     let expiry_clock = ExpiryClock::load(&root).await?;

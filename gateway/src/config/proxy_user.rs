@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use cairn_proto::{ErrorCode, Result};
+use ipnet::IpNet;
 
 /// A user who may act for others.
 #[derive(Debug, Default)]
@@ -11,12 +12,8 @@ pub struct ProxyUser {
     pub name: String,
     users: Vec<String>,
     groups: Vec<String>,
-    networks: Vec<Network>,
+    networks: Vec<IpNet>,
 }
-
-/// The addresses that share so many leading bits with an address.
-#[derive(Debug)]
-struct Network(IpAddr, u32);
 
 impl ProxyUser {
     /// Parses an entry.
@@ -33,7 +30,7 @@ impl ProxyUser {
                     "users" if !value.is_empty() => proxy.users.push(value.into()),
                     "groups" if !value.is_empty() => proxy.groups.push(value.into()),
                     "hosts" => proxy.networks.push(
-                        Network::parse(value)
+                        parse_network(value)
                             .ok_or_else(|| invalid("hosts are addresses or networks, such as 10.0.0.0/8"))?,
                     ),
                     _ => return Err(invalid("limits are users=, groups= and hosts=, each with a list")),
@@ -46,34 +43,19 @@ impl ProxyUser {
     /// Whether it may act, from an address, for a user of whom `is_in` tells the groups.
     pub fn allows(&self, address: IpAddr, user: &str, is_in: impl Fn(&str) -> bool) -> bool {
         let is_for_all = self.users.is_empty() && self.groups.is_empty();
-        (self.networks.is_empty() || self.networks.iter().any(|network| network.contains(address)))
+        let address = address.to_canonical();
+        (self.networks.is_empty() || self.networks.iter().any(|network| network.contains(&address)))
             && (is_for_all
                 || self.users.iter().any(|name| name == user)
                 || self.groups.iter().any(|group| is_in(group)))
     }
 }
 
-impl Network {
-    fn parse(text: &str) -> Option<Network> {
-        let all = if text.contains(':') { 128 } else { 32 };
-        match text.split_once('/') {
-            Some((address, bits)) => {
-                Some(Network(address.parse().ok()?, bits.parse().ok().filter(|bits| *bits <= all)?))
-            }
-            None => Some(Network(text.parse().ok()?, all)),
-        }
-    }
-
-    fn contains(&self, address: IpAddr) -> bool {
-        match (self.0, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros() >= self.1
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros() >= self.1
-            }
-            _ => false,
-        }
+/// Parses a network, or a single address.
+fn parse_network(text: &str) -> Option<IpNet> {
+    match text.split_once('/') {
+        Some((address, bits)) => IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok(),
+        None => text.parse::<IpAddr>().ok().map(IpNet::from),
     }
 }
 
@@ -92,6 +74,13 @@ mod tests {
                 && allows("::1", "etl", "")
         );
         assert!(!allows("10.0.2.3", "etl", "staff") && !allows("::2", "etl", "") && !allows("::1", "x", "y"));
+    }
+
+    #[test]
+    fn a_network_may_be_written_with_host_bits_and_leading_zeros_in_its_length() {
+        let proxy = ProxyUser::parse("hive hosts=10.1.2.3/016").unwrap();
+        let allows = |address: &str| proxy.allows(address.parse().unwrap(), "etl", |_| false);
+        assert!(allows("10.1.0.1") && !allows("10.2.0.1"));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Delegation tokens, which the cluster stores, so that they hold at every gateway.
 //!
 //! A token is an empty file that is named after the hash of its identifier, so no identifier from a client is parsed. Its
-//! [`Record`] is an attribute of the file that only root can read and set. Under earlier namenodes, that includes the root
-//! of a confined certificate, so a record counts only if its password is the cluster's signature of identifier and owner.
+//! [`Record`] is an attribute of the file that only root can read and set. The root of a confined certificate may have stored
+//! one under an earlier release, so a record counts only if its password is the cluster's signature of identifier and owner.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -248,10 +248,6 @@ impl Tokens {
 
     /// Returns the inode of the tokens' directory, and creates it if it is missing.
     async fn directory(&self) -> cairn_proto::Result<u64> {
-        if !self.cluster.supports_transactions().await {
-            return Err(ErrorCode::NotSupported
-                .because("upgrade all namenodes first, then run `cairn admin finalize-upgrade`"));
-        }
         let found = match if_exists(self.cluster.stat(&self.root, top(), false).await)? {
             Some(found) => found,
             // With `parents`, another gateway may come first.

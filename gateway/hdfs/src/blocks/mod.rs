@@ -18,7 +18,7 @@ use crate::proto::{DatanodeInfo, ExtendedBlock, LocatedBlock, StorageType, Token
 
 pub use datanodes::{Datanode, Datanodes, spread};
 pub use id::BlockId;
-pub use token::{Claims, TokenKey};
+pub use token::{Claims, TokenError, TokenKey};
 
 /// The generation stamp of a block whose file has had no second writer.
 const FIRST_GENERATION: u64 = 1001;
@@ -76,10 +76,10 @@ impl Blocks {
     }
 
     /// Returns what a token allows whose client names this block; an error if it does not.
-    pub fn verify(&self, block: &ExtendedBlock, token: &Token) -> Result<Claims, &'static str> {
+    pub fn verify(&self, block: &ExtendedBlock, token: &Token) -> Result<Claims, TokenError> {
         let claims = self.tokens.verify(token)?;
         if claims.block != block.block_id || self.pool_id != block.pool_id {
-            return Err("the token is for another block");
+            return Err(TokenError::Invalid("the token is for another block"));
         }
         Ok(claims)
     }

@@ -67,10 +67,16 @@ pub struct TokenKey {
     prefix: &'static [u8],
 }
 
-impl TokenKey {
-    /// The refusal of a token that is too old.
-    pub const EXPIRED: &str = "the token has expired";
+/// Why a token is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenError {
+    /// It is too old.
+    Expired,
+    /// It was never valid for this use, for this reason.
+    Invalid(&'static str),
+}
 
+impl TokenKey {
     /// Creates a signer with this secret.
     pub fn new(key: [u8; 32]) -> TokenKey {
         TokenKey { key, prefix: &[] }
@@ -111,17 +117,20 @@ impl TokenKey {
     }
 
     /// Returns what a token allows; an error, if it was not signed with this key or is too old.
-    pub fn verify(&self, token: &Token) -> Result<Claims, &'static str> {
-        let signature: [u8; SIGNATURE_BYTES] =
-            token.password.as_ref().try_into().map_err(|_| "the token is missing or malformed")?;
+    pub fn verify(&self, token: &Token) -> Result<Claims, TokenError> {
+        let signature: [u8; SIGNATURE_BYTES] = token
+            .password
+            .as_ref()
+            .try_into()
+            .map_err(|_| TokenError::Invalid("the token is missing or malformed"))?;
         // The comparison takes the same time wherever the two differ.
         if self.password(&token.identifier) != signature {
-            return Err("the token was not issued by this cluster");
+            return Err(TokenError::Invalid("the token was not issued by this cluster"));
         }
         let claims = token.identifier.strip_prefix(self.prefix).and_then(|rest| Claims::decode(rest).ok());
-        let claims = claims.ok_or("the token is malformed")?;
+        let claims = claims.ok_or(TokenError::Invalid("the token is malformed"))?;
         if claims.expires < now() {
-            return Err(TokenKey::EXPIRED);
+            return Err(TokenError::Expired);
         }
         Ok(claims)
     }
@@ -155,10 +164,13 @@ mod tests {
         let token = key.sign(&claims());
         let more = Claims { may_write: true, expires: u64::MAX, ..claims() };
         let forged = Token { identifier: more.encode_to_vec().into(), ..token.clone() };
-        assert_eq!(key.verify(&forged), Err("the token was not issued by this cluster"));
+        assert_eq!(key.verify(&forged), Err(TokenError::Invalid("the token was not issued by this cluster")));
         let short = Token { password: token.password.slice(..31), ..token };
-        assert_eq!(key.verify(&short), Err("the token is missing or malformed"));
-        assert_eq!(key.verify(&Token::default()), Err("the token is missing or malformed"));
-        assert_eq!(key.verify(&key.sign_until(&claims(), now() - 1)), Err("the token has expired"));
+        assert_eq!(key.verify(&short), Err(TokenError::Invalid("the token is missing or malformed")));
+        assert_eq!(
+            key.verify(&Token::default()),
+            Err(TokenError::Invalid("the token is missing or malformed"))
+        );
+        assert_eq!(key.verify(&key.sign_until(&claims(), now() - 1)), Err(TokenError::Expired));
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::wire::{self, Failure, Op};
 use super::{DataServer, block_checksum, login, read, write};
 use crate::auth::stream::{Input, Output};
-use crate::blocks::{Claims, TokenKey};
+use crate::blocks::Claims;
 use crate::gateway::Gateway;
 use crate::method::{Login, Proof};
 use crate::proto::{BaseHeader, BlockOpResponse, Status};
@@ -64,8 +64,13 @@ impl Connection {
     }
 
     /// Returns what the token of an operation allows, and the number of its user.
-    fn verify(&self, server: &DataServer, header: &BaseHeader) -> Result<(Claims, u32), Failure> {
-        let claims = wire::verify(server, header)?;
+    fn verify(
+        &self,
+        server: &DataServer,
+        header: &BaseHeader,
+        if_expired: Status,
+    ) -> Result<(Claims, u32), Failure> {
+        let claims = wire::verify(server, header, if_expired)?;
         let caller = server
             .gateway
             .users
@@ -76,8 +81,13 @@ impl Connection {
     }
 
     /// As [`Connection::verify`], for an operation that tells of the content: a writer may lack the permission to read.
-    fn verify_reader(&self, server: &DataServer, header: &BaseHeader) -> Result<(Claims, u32), Failure> {
-        let (claims, uid) = self.verify(server, header)?;
+    fn verify_reader(
+        &self,
+        server: &DataServer,
+        header: &BaseHeader,
+        if_expired: Status,
+    ) -> Result<(Claims, u32), Failure> {
+        let (claims, uid) = self.verify(server, header, if_expired)?;
         if claims.may_write {
             return Err(Failure::new(Status::ErrorAccessToken, "the token allows to write only"));
         }
@@ -107,25 +117,20 @@ impl Connection {
     async fn perform(&mut self, server: &DataServer, op: Op) -> Result<Next, Failure> {
         match op {
             Op::Read(op) => {
-                let (claims, uid) =
-                    self.verify_reader(server, &op.header.base_header).map_err(|failure| {
-                        // After an error of the token, a stream takes the blocks that the path has now, without comparing them.
-                        let status =
-                            if failure.message == TokenKey::EXPIRED { Status::Error } else { failure.status };
-                        Failure { status, ..failure }
-                    })?;
+                // After an error of the token, a stream takes the blocks that the path has now, without comparing them.
+                let (claims, uid) = self.verify_reader(server, &op.header.base_header, Status::Error)?;
                 for_user(uid, read::serve(self, server, op, claims)).await
             }
             Op::Write(op) => {
-                let (claims, uid) = self.verify(server, &op.header.base_header)?;
+                let (claims, uid) = self.verify(server, &op.header.base_header, Status::ErrorAccessToken)?;
                 for_user(uid, write::serve(self, server, *op, claims)).await
             }
             Op::Checksum(op) => {
-                let (claims, uid) = self.verify_reader(server, &op.header)?;
+                let (claims, uid) = self.verify_reader(server, &op.header, Status::ErrorAccessToken)?;
                 for_user(uid, block_checksum::serve(self, server, op, claims)).await
             }
             Op::Transfer(op) => {
-                self.verify(server, &op.header.base_header)?;
+                self.verify(server, &op.header.base_header, Status::ErrorAccessToken)?;
                 // All datanodes of a pipeline are gateways, and each has all blocks: there is nothing to copy.
                 self.respond(&wire::success()).await?;
                 Ok(Next::Close)

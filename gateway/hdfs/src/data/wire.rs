@@ -8,7 +8,7 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::DataServer;
-use crate::blocks::Claims;
+use crate::blocks::{Claims, TokenError};
 use crate::proto::{
     BaseHeader, BlockOpResponse, OpBlockChecksum, OpReadBlock, OpTransferBlock, OpWriteBlock, Status,
 };
@@ -139,13 +139,19 @@ pub fn success() -> BlockOpResponse {
     }
 }
 
-/// Returns what the client of an operation may do with its block.
-pub fn verify(server: &DataServer, header: &BaseHeader) -> std::result::Result<Claims, Failure> {
+/// Returns what the client of an operation may do with its block. An expired token fails with the status `if_expired`.
+pub fn verify(
+    server: &DataServer,
+    header: &BaseHeader,
+    if_expired: Status,
+) -> std::result::Result<Claims, Failure> {
     let token =
         header.token.as_ref().ok_or_else(|| Failure::new(Status::ErrorAccessToken, "a token is needed"))?;
-    let verified = server.gateway.blocks.verify(&header.block, token);
-    // Clients fetch a new one after this error.
-    verified.map_err(|reason| Failure::new(Status::ErrorAccessToken, reason))
+    server.gateway.blocks.verify(&header.block, token).map_err(|error| match error {
+        TokenError::Expired => Failure::new(if_expired, "the token has expired"),
+        // Clients fetch a new one after this error.
+        TokenError::Invalid(reason) => Failure::new(Status::ErrorAccessToken, reason),
+    })
 }
 
 fn malformed() -> Error {

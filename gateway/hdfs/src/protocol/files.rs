@@ -93,12 +93,8 @@ async fn outside_trash(cluster: &Cluster, inode: u64) -> cairn_proto::Result<Opt
     if file.nlink != 1 {
         return Ok((file.nlink > 1).then_some(file));
     }
-    let directory = match cluster.usage(&root, NodeRef { inode, path: "..".into() }).await {
-        Ok(usage) => usage.tree.unwrap_or_default().path,
-        // Older namenodes do not tell where a file is.
-        Err(error) if error.code == ErrorCode::NotDirectory => return Ok(Some(file)),
-        Err(error) => return Err(error),
-    };
+    let usage = cluster.usage(&root, NodeRef { inode, path: "..".into() }).await?;
+    let directory = usage.tree.unwrap_or_default().path;
     Ok((!paths::is_hidden(&directory)).then_some(file))
 }
 

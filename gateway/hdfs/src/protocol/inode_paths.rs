@@ -7,7 +7,6 @@ use bytes::Bytes;
 use cairn_proto::fs::answer::Result as Answer;
 use cairn_proto::fs::query::Op;
 use cairn_proto::fs::{Cred, FileKind, ListDirectory, ListInodes, NodeRef};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{ErrorCode, snapshot};
 
 use crate::exception::{At, Exception, Result};
@@ -63,10 +62,7 @@ async fn path_of(gateway: &Gateway, inode: u64) -> cairn_proto::Result<Option<St
         details: false,
     };
     loop {
-        let ask = match cluster.has_feature_level(LEVEL_0_2).await {
-            true => Op::ListInodes(ListInodes { list: Some(list.clone()), inodes: vec![inode] }),
-            false => Op::List(list.clone()),
-        };
+        let ask = Op::ListInodes(ListInodes { list: Some(list.clone()), inodes: vec![inode] });
         let Answer::Listing(page) = cluster.query(&root, ask).await? else {
             return Err(ErrorCode::Malformed.because("no listing"));
         };

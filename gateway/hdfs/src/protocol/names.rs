@@ -89,7 +89,7 @@ impl Hdfs<'_> {
     /// Creates a directory, and those above it that are missing if `parents`. An existing directory is no error.
     pub async fn mkdirs(self, path: &str, masked: u32, unmasked: Option<u32>, parents: bool) -> Result<()> {
         let (mode, umask) = mode_and_umask(masked, unmasked);
-        let files = self.files().following_hdfs().await;
+        let files = self.files().following_hdfs();
         let mkdir =
             Mkdir { parents, umask, ..files.new_directory(&paths::new_node(path)?.into(), mode).at(path)? };
         let Gateway { idle_mkdirs, newest_directory, .. } = self.gateway;

@@ -123,7 +123,7 @@ pub async fn for_new_file(cluster: &Cluster, usual: Policy, name: &str) -> Resul
     let Some(name) = Name::parse(name) else { return Ok(usual) };
     let policy = with_classes(usual, name.classes_in(cluster, usual.tier.classes).await?);
     match cluster.check_storage_policy(policy.tier.into()).await {
-        Err(error) if matches!(error.code, ErrorCode::Invalid | ErrorCode::NotSupported) => Ok(usual),
+        Err(error) if error.code == ErrorCode::Invalid => Ok(usual),
         checked => checked.map(|()| policy),
     }
 }

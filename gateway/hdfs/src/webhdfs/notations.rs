@@ -49,7 +49,7 @@ pub fn xattr(name: &str) -> Result<XAttr> {
 /// itself.
 pub fn xattr_value(text: &str) -> Result<Bytes> {
     let value = match text.split_at_checked(2) {
-        Some(("0x" | "0X", digits)) => from_hex(digits),
+        Some(("0x" | "0X", digits)) => hex_simd::decode_to_vec(digits).ok(),
         Some(("0s" | "0S", digits)) => BASE64_STANDARD.decode(digits).ok(),
         _ => Some(text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text).into()),
     };
@@ -68,13 +68,7 @@ pub fn encode_xattr(value: &[u8], encoding: &str) -> Result<String> {
 
 /// Formats bytes in hexadecimal.
 pub fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u32> = digits.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
-    let (pairs, rest) = digits.as_chunks();
-    rest.is_empty().then(|| pairs.iter().map(|[high, low]| (high << 4 | low) as u8).collect())
+    hex_simd::encode_to_string(bytes, hex_simd::AsciiCase::Lower)
 }
 
 #[cfg(test)]
@@ -111,6 +105,8 @@ mod tests {
             assert_eq!(encode_xattr(b"ab", encoding).unwrap(), text);
         }
         assert_eq!(xattr_value("ab").unwrap(), "ab");
+        assert_eq!(xattr_value("0X6a6B").unwrap(), "jk");
+        assert_eq!(xattr_value("0x").unwrap(), "");
         assert_eq!(xattr_value("\"").unwrap(), "\"");
         for bad in ["0x616", "0xzz", "0s?", "0xé"] {
             assert!(xattr_value(bad).is_err(), "{bad}");

@@ -82,7 +82,7 @@ impl Writers {
         Ok(match lease::holder(&self.cluster, inode).await?.filter(counts) {
             // A lease of this gateway without a writer is about to be released.
             Some(held) => writer.is_some() || Some(held.session) != self.cluster.session_id(),
-            // Older namenodes take no lock for a new file.
+            // A writer whose create was repeated here may not have its lease yet.
             None => writer.is_some_and(|writer| writer.ended().is_none() && !writer.lease.is_held()),
         })
     }
@@ -101,8 +101,8 @@ impl Writers {
         self.table.lock().get(&inode).cloned()
     }
 
-    /// Begins to write a file that was just created, with a lock for its client. If older namenodes have taken none, the
-    /// lease is taken while the client goes on.
+    /// Begins to write a file that was just created, with a lock for its client. If the client has repeated the call,
+    /// that lock is another gateway's, and the lease is taken over while the client goes on.
     pub fn begin(
         &self,
         author: Author,
@@ -465,9 +465,9 @@ async fn check_may_write(cluster: &Cluster, author: &Author, inode: u64) -> Resu
         // A file with several names may have been opened by another one.
         Ok(file) if file.uid == author.cred.uid || file.nlink != 1 => return Ok(()),
         Ok(_) => match check_reachable(cluster, &author.cred, inode).await {
-            // Older namenodes do not tell where a file is. An error's text may have names that the user must not see.
-            Err(error) if error.code != ErrorCode::NotDirectory => error.code.into(),
-            _ => return Ok(()),
+            Ok(()) => return Ok(()),
+            // The error's text may have names that the user must not see.
+            Err(error) => error.code.into(),
         },
         Err(error) => error,
     };

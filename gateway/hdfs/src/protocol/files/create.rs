@@ -5,7 +5,6 @@ use cairn_engine::filesystem::inheritance::implicit_mode;
 use cairn_gateway::rules::lease::lock_owner;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, CreateFile, Created, Cred, FileKind, NodeRef, Rename};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::policy::Policy;
 use cairn_proto::protection::Protection;
 
@@ -44,8 +43,8 @@ pub async fn create(gateway: &Gateway, caller: &Caller, request: &CreateRequest)
         );
         return Err(Exception::io(message));
     }
-    let usual = hdfs.files().following_hdfs().await.new_file(&paths::new_node(src)?.into(), 0).at(src)?;
-    let ask = with_coding(gateway, request, file_to_create(request, usual)).await?;
+    let usual = hdfs.files().following_hdfs().new_file(&paths::new_node(src)?.into(), 0).at(src)?;
+    let ask = with_coding(request, file_to_create(request, usual))?;
     let ask = with_storage_policy(hdfs, request, ask).await?;
     if request.create_flag & (CREATE | OVERWRITE) == OVERWRITE && hdfs.find(src).await?.is_none() {
         return Err(Exception::file_not_found(format!("Can't overwrite non-existent {src}")));
@@ -93,18 +92,13 @@ fn file_to_create(request: &CreateRequest, usual: CreateFile) -> CreateFile {
 }
 
 /// Adds the erasure coding that the request names.
-async fn with_coding(gateway: &Gateway, request: &CreateRequest, ask: CreateFile) -> Result<CreateFile> {
+fn with_coding(request: &CreateRequest, ask: CreateFile) -> Result<CreateFile> {
     if request.ec_policy_name().is_empty() {
         return Ok(ask);
     }
     let Some(coding) = erasure_coding::named(request.ec_policy_name())? else {
         return Ok(CreateFile { prefer_directory: false, ..ask });
     };
-    if !gateway.cluster.has_feature_level(LEVEL_0_2).await {
-        return Err(Exception::unsupported(
-            "a policy for a single file needs `cairn admin finalize-upgrade`",
-        ));
-    }
     Ok(CreateFile {
         replication: coding.replicas_before(),
         coding: coding.number(),
