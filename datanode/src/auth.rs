@@ -72,8 +72,7 @@ impl Authorizer {
             return Ok(());
         }
         Err(ErrorCode::InvalidCapability.because(format!(
-            "the read includes bytes outside the file; upgrade a client older than 0.3.0, or run \
-             `cairn config set {RANGES_SETTING} off`"
+            "the read includes bytes outside the file; upgrade the client, or run `cairn config set {RANGES_SETTING} off`"
         )))
     }
 

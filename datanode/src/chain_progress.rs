@@ -5,8 +5,7 @@
 //! - An offset is acknowledged when the own disk and all downstream datanodes have reached it.
 //! - A datanode answers for its own disk. While it owes an acknowledgement it sends heartbeats, so that the
 //!   upstream peer can tell a slow disk from a dead machine.
-//! - A downstream datanode that promised heartbeats counts as dead when it is silent. One of an earlier
-//!   version promises none, and counts as dead when it makes no progress.
+//! - A downstream datanode counts as dead when it is silent.
 
 use std::time::{Duration, Instant};
 
@@ -61,7 +60,7 @@ pub struct Limits {
     pub append: Duration,
     /// For syncs, and for appends while a sync is under way, because they may have to wait for it.
     pub sync: Duration,
-    /// Longest silence of a downstream datanode that promised heartbeats.
+    /// Longest silence of a downstream datanode.
     pub silence: Duration,
 }
 
@@ -116,7 +115,7 @@ struct DownstreamProgress {
     progress: StageProgress,
     /// When its last message arrived.
     last_message: Instant,
-    /// Its heartbeat interval while it owes an acknowledgement; zero: it promised no heartbeats.
+    /// Its heartbeat interval while it owes an acknowledgement.
     heartbeat: Duration,
 }
 
@@ -150,8 +149,7 @@ impl ChainProgress {
         }
     }
 
-    /// Adds downstream datanodes, the first of which promised the interval `heartbeat`; zero if it promised
-    /// none.
+    /// Adds downstream datanodes, the first of which promised the interval `heartbeat`.
     pub fn before(self, heartbeat: Duration) -> ChainProgress {
         let downstream = DownstreamProgress { progress: self.disk, last_message: self.sent_at, heartbeat };
         ChainProgress { downstream: Some(downstream), ..self }
@@ -262,9 +260,6 @@ impl ChainProgress {
     /// Returns the time limit that the downstream datanodes have exceeded, if any.
     pub fn below_overdue(&self, limits: Limits, now: Instant) -> Option<Duration> {
         let downstream = self.downstream.as_ref()?;
-        if downstream.heartbeat.is_zero() {
-            return downstream.progress.overdue(limits, now);
-        }
         // The downstream datanode answers for its disk, and names a datanode at fault behind it. If it does
         // neither, waiting still ends after this time.
         let unsynced = self.requested.length.saturating_sub(downstream.progress.reached.synced);
@@ -366,6 +361,7 @@ mod tests {
         link.append(10, at(0));
         link.written(10, at(0));
         link.sync(at(0));
+        assert!(link.below_syncs());
         for second in 1..=10 {
             assert!(link.heard(offsets(0, 0), at(second * 1000 - 100)));
             assert_eq!(link.below_overdue(LIMITS, at(second * 1000)), None);
@@ -380,20 +376,18 @@ mod tests {
     }
 
     #[test]
-    fn one_of_an_earlier_version_is_given_up_when_it_gets_no_further() {
+    fn an_append_that_has_waited_for_a_sync_gets_its_time_anew() {
         let at = clock();
-        let mut link = ChainProgress::new(0, at(0)).before(Duration::ZERO);
+        let mut link = ChainProgress::new(0, at(0));
         link.append(10, at(0));
-        assert!(link.heard(offsets(0, 0), at(900)));
-        assert_eq!(link.below_overdue(LIMITS, at(1000)), None);
-        assert_eq!(link.below_overdue(LIMITS, at(1001)), Some(LIMITS.append));
-        link.sync(at(1001));
-        assert!(link.below_syncs());
-        assert_eq!(link.below_overdue(LIMITS, at(15_000)), None, "it may not read while it syncs");
+        link.written(10, at(0));
+        link.sync(at(1));
         link.append(20, at(14_000));
-        assert!(link.heard(offsets(10, 10), at(15_000)));
-        assert_eq!(link.below_overdue(LIMITS, at(16_000)), None, "the append waited for the sync");
-        assert_eq!(link.below_overdue(LIMITS, at(16_001)), Some(LIMITS.append));
+        link.write(at(14_000));
+
+        link.synced(10, at(15_000));
+        assert_eq!(link.disk_overdue(LIMITS, at(16_000)), None);
+        assert_eq!(link.disk_overdue(LIMITS, at(16_001)), Some(LIMITS.append));
     }
 
     #[test]
@@ -426,7 +420,7 @@ mod tests {
     #[test]
     fn a_repeated_append_or_sync_leaves_nothing_to_acknowledge() {
         let at = clock();
-        let mut link = ChainProgress::new(0, at(0)).before(Duration::ZERO);
+        let mut link = ChainProgress::new(0, at(0)).before(BEAT);
         link.sync(at(0));
         assert!(!link.owes());
         link.append(3, at(0));

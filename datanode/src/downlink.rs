@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use cairn_host::net::max_transfer_time;
 use cairn_host::trace::RequestId;
 use cairn_proto::data::{Ack, Append, ChainLink, GrantRequest, Sync, request, response};
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{ErrorCode, Result, units};
 
 use crate::chain_open::Downstream;
 use crate::chain_progress::{Limits, Offsets};
@@ -194,7 +194,8 @@ fn overdue(uplink: &Uplink, limits: Limits, settings: &ConnectionLimits, waiting
         return Err(ErrorCode::Unavailable.because("the chain has ended above"));
     }
     if let Some(limit) = state.progress.below_overdue(limits, Instant::now()) {
-        return Err(ErrorCode::Timeout.because(format!("no acknowledgement for {} ms", limit.as_millis())));
+        let limit = units::span(limit.as_millis() as u64);
+        return Err(ErrorCode::Timeout.because(format!("no acknowledgement for {limit}")));
     }
     let closing = match (state.broken, state.progress.below_syncs()) {
         (true, _) => ERROR_READ_TIMEOUT,

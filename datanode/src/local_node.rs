@@ -124,7 +124,6 @@ impl LocalNode for Arc<NamenodeSession> {
 
     fn acknowledged(&self, cluster_id: &str, ack: &HeartbeatAck) {
         self.store.set_leaving(ack.leaving);
-        self.store.allow_journals(ack.feature_level >= cairn_proto::limits::LEVEL_0_2);
         if let Some(keys) = &ack.keys {
             self.trust.set_keys(cluster_id, keys);
         }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use cairn_host::buffer::Buffer;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_proto::frame::{self, FrameDecoder};
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{Error, ErrorCode, Result, units};
 use futures::future::BoxFuture;
 use prost::Message;
 
@@ -154,7 +154,8 @@ impl ReadPhase {
     /// Fails if no byte has arrived for `limit`.
     pub fn check_silence(self, limit: Duration) -> Result<()> {
         if self.heard.elapsed() >= limit {
-            return Err(ErrorCode::Timeout.because(format!("no byte within {} ms", limit.as_millis())));
+            let limit = units::span(limit.as_millis() as u64);
+            return Err(ErrorCode::Timeout.because(format!("no byte within {limit}")));
         }
         Ok(())
     }
@@ -183,7 +184,8 @@ impl ReadTimeout {
             return Ok(left);
         }
         let missing = if waiting.started { "a whole frame" } else { "any frame" };
-        Err(ErrorCode::Timeout.because(format!("not {missing} within {} ms", limit.as_millis())))
+        let limit = units::span(limit.as_millis() as u64);
+        Err(ErrorCode::Timeout.because(format!("not {missing} within {limit}")))
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use cairn_proto::data::{Ack, Failure, Response, response};
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{Error, ErrorCode, Result, units};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::chain_progress::{ChainProgress, Offsets};
@@ -146,7 +146,7 @@ impl Uplink {
         state.over = !self.socket.is_writable();
         let is_blocked = state.over;
         drop(state);
-        let detail = format!("the disk has not answered for {} ms", limit.as_millis());
+        let detail = format!("the disk has not answered for {}", units::span(limit.as_millis() as u64));
         self.abort(ErrorCode::ChainBroken.because(detail), self.node.load(Ordering::Relaxed));
         if is_blocked {
             let _ = self.socket.shutdown(Shutdown::Both);

@@ -81,7 +81,6 @@ impl Machine {
         let store = Store::open(&config)?;
         store.adopt_cluster("test")?;
         store.check_all(|| false);
-        store.allow_journals(true);
         Ok(store)
     }
 

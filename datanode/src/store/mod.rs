@@ -146,8 +146,6 @@ pub struct Store {
     released: Condvar,
     /// The datanode is being decommissioned: it accepts no appends.
     leaving: AtomicBool,
-    /// No earlier version has to read the files any more: new chains may use journals.
-    may_journal: AtomicBool,
     /// Bytes that compression had saved at the last measurement.
     saved_bytes: AtomicU64,
 }
@@ -204,11 +202,6 @@ impl Store {
         if self.leaving.swap(leaving, Ordering::Relaxed) != leaving {
             tracing::info!(leaving, "decommissioning state changed");
         }
-    }
-
-    /// Sets whether chains that open from now on may keep [journals](journal).
-    pub(crate) fn allow_journals(&self, is_allowed: bool) {
-        self.may_journal.store(is_allowed, Ordering::Relaxed);
     }
 
     /// Whether an append of so many bytes may use direct I/O.

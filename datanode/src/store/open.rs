@@ -132,7 +132,6 @@ impl Store {
             locked_chunks: Mutex::new(HashSet::new()),
             released: Condvar::new(),
             leaving: AtomicBool::new(false),
-            may_journal: AtomicBool::new(false),
             saved_bytes: AtomicU64::new(0),
         })
     }

@@ -1,7 +1,6 @@
 //! Opening a replica for a chain: creates it, or takes it over from a chain that has died.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cairn_proto::storage_class::StorageClass;
@@ -68,8 +67,7 @@ impl Store {
         if let Some(writer) = replica.writer() {
             wait_for_dead_writer(&replica, &writer)?;
         }
-        let may_journal = self.may_journal.load(Ordering::Relaxed);
-        let appender = replica.take_writer(Arc::<U>::downgrade(upstream), may_journal)?;
+        let appender = replica.take_writer(Arc::<U>::downgrade(upstream))?;
         if appender.length() != length {
             let had = appender.length();
             return Err(

@@ -260,11 +260,7 @@ impl Replica {
     }
 
     /// Makes `upstream` the writer, unless there is one.
-    pub(super) fn take_writer(
-        self: &Arc<Self>,
-        upstream: Weak<dyn Upstream>,
-        may_journal: bool,
-    ) -> Result<Appender> {
+    pub(super) fn take_writer(self: &Arc<Self>, upstream: Weak<dyn Upstream>) -> Result<Appender> {
         let mut slot = self.writer.lock();
         if slot.is_some() {
             return Err(ErrorCode::ChunkBusy.because(format!("chunk {}", self.chunk)));
@@ -280,7 +276,7 @@ impl Replica {
             replica: self.clone(),
             tail,
             writer,
-            may_journal,
+            may_journal: true,
             allocation: Allocation::new(&self.dir),
             lacks_log_room: false,
             _writing: Writing::begin(&self.dir, Purpose::Chain),
@@ -425,6 +421,7 @@ pub struct Appender {
     replica: Arc<Replica>,
     tail: BlockCrc,
     writer: Arc<Writer>,
+    /// False once the disk has had no room for the log, or a journal could not be started.
     may_journal: bool,
     /// The space behind the last append.
     pub(super) allocation: Allocation,

@@ -141,9 +141,8 @@ fn a_datanode_without_a_number_is_not_written_to() {
     assert!(error.detail.contains("not registered"), "{error}");
 }
 
-/// A datanode that opens a chain and then neither reads nor acknowledges, though it may have promised
-/// heartbeats.
-fn silent_link(heartbeat_ms: u32) -> (ChainLink, std::thread::JoinHandle<()>) {
+/// A datanode that opens a chain and then neither reads nor acknowledges.
+fn silent_link() -> (ChainLink, std::thread::JoinHandle<()>) {
     use cairn_proto::data::{ChainOpened, HelloReply, Response, response};
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -151,7 +150,7 @@ fn silent_link(heartbeat_ms: u32) -> (ChainLink, std::thread::JoinHandle<()>) {
         let (mut stream, _) = listener.accept().unwrap();
         let kinds = [
             response::Kind::Hello(HelloReply { version: 1, node: 8, ..Default::default() }),
-            response::Kind::Opened(ChainOpened { heartbeat_ms, ..Default::default() }),
+            response::Kind::Opened(ChainOpened { heartbeat_ms: 100, ..Default::default() }),
         ];
         for kind in kinds {
             let head = cairn_proto::frame::encode_head(&Response { kind: Some(kind) }, 0).unwrap();
@@ -169,7 +168,7 @@ fn silent_link(heartbeat_ms: u32) -> (ChainLink, std::thread::JoinHandle<()>) {
 fn a_stalled_link_is_named_by_the_one_before_it() {
     let short_timeouts = || ConnectionLimits { stall: Duration::from_secs(2), ..settings() };
     let nodes = [Node::start_with(1, short_timeouts(), None), Node::start_with(2, short_timeouts(), None)];
-    let (silent, thread) = silent_link(0);
+    let (silent, thread) = silent_link();
     let mut client = Client::connect(&nodes[0]);
     let links = vec![nodes[1].link(), silent];
     client.send(request::Kind::Open(OpenChain { chunk: 7, length: 0, links, ..OpenChain::default() }), &[]);
@@ -185,7 +184,7 @@ fn a_machine_that_is_gone_is_told_from_a_disk_that_syncs_for_long() {
     // No sync takes too long here.
     let settings = || ConnectionLimits { stall: Duration::from_secs(2), ..settings() };
     let nodes = [Node::start_with(1, settings(), None), Node::start_with(2, settings(), None)];
-    let (gone, thread) = silent_link(100);
+    let (gone, thread) = silent_link();
     let mut client = Client::connect(&nodes[0]);
     let links = vec![nodes[1].link(), gone];
     client.send(request::Kind::Open(OpenChain { chunk: 7, length: 0, links, ..OpenChain::default() }), &[]);

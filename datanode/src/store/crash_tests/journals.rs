@@ -76,17 +76,16 @@ fn a_journal_stays_bounded_and_loses_nothing_when_it_is_replaced() {
 }
 
 #[test]
-fn earlier_versions_find_no_journal_unless_it_is_allowed_and_the_stop_was_unclean() {
-    for is_allowed in [false, true] {
-        let mut machine = Machine::new(1);
-        let store = machine.open().unwrap();
-        store.allow_journals(is_allowed);
-        let (mut appender, mut model) = (machine.appender(&store, 1, 0).unwrap(), Vec::new());
-        log_lines(&mut appender, &mut model, 20, b"line\n").unwrap();
-        assert_eq!(version_of_checksum_file(&machine, &store), if is_allowed { 2 } else { 1 });
-        store.close();
-        machine.disk.crash();
-        assert_eq!(version_of_checksum_file(&machine, &store), 1);
-        assert!(machine.disk.content(store.dirs()[0].data_path(1)).unwrap().starts_with(&model));
-    }
+fn a_clean_stop_leaves_no_journal() {
+    let mut machine = Machine::new(1);
+    let store = machine.open().unwrap();
+    let mut appender = machine.appender(&store, 1, 0).unwrap();
+    let mut model = Vec::new();
+    log_lines(&mut appender, &mut model, 20, b"line\n").unwrap();
+    assert_eq!(version_of_checksum_file(&machine, &store), 2);
+
+    store.close();
+    machine.disk.crash();
+    assert_eq!(version_of_checksum_file(&machine, &store), 1);
+    assert!(machine.disk.content(store.dirs()[0].data_path(1)).unwrap().starts_with(&model));
 }

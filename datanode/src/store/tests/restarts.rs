@@ -92,15 +92,16 @@ fn zeros_that_were_written_ahead_belong_to_no_replica() {
     let sizes = || (std::fs::metadata(&paths.0).unwrap().len(), std::fs::metadata(&paths.1).unwrap().len());
     let mut data = Vec::new();
     let write = |appender: &mut Appender, data: &mut Vec<u8>, seed: u64| {
-        let part = bytes(seed, 4096);
+        // Too long for the journal, with which only the checksum file gets zeros.
+        let part = bytes(seed, crate::store::journal::MAX_BYTES as usize + 1);
         append(appender, &part).unwrap();
         assert_eq!(appender.sync().unwrap(), appender.length());
         data.extend(part);
     };
     (0..8).for_each(|seed| write(&mut appender, &mut data, seed));
     let ahead = sizes();
-    assert!(ahead.0 > 16 * data.len() as u64, "{ahead:?}");
-    (8..100).for_each(|seed| write(&mut appender, &mut data, seed));
+    assert!(ahead.0 > 4 * data.len() as u64, "{ahead:?}");
+    (8..32).for_each(|seed| write(&mut appender, &mut data, seed));
     assert_eq!(sizes(), ahead, "the next writes make no file longer");
     store.close();
     drop((store, appender));
