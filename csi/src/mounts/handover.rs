@@ -43,8 +43,6 @@ impl Mounts {
             return Ok(false);
         };
         self.program.try_out(&mount, &other.cluster_id, other.owner.as_deref()).map_err(io::Error::other)?;
-        // Else the process would unmount when it is asked to leave.
-        self.runtime.block_on(self.files.cluster().check_succession())?;
         Ok(true)
     }
 

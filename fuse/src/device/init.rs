@@ -72,7 +72,7 @@ impl Offer {
 
     /// Whether `setxattr` requests have their long form under these terms.
     pub(crate) fn has_long_setxattr(&self, terms: Terms) -> bool {
-        terms.long_setxattr && self.has(SETXATTR_EXT.0)
+        terms.acls && self.has(SETXATTR_EXT.0)
     }
 
     fn has(&self, capability: u32) -> bool {
@@ -85,8 +85,6 @@ impl Offer {
 pub(crate) struct Terms {
     /// The kernel is to evaluate access control lists.
     pub acls: bool,
-    /// Asks for [`SETXATTR_EXT`], whose requests version 0.2.0 cannot decode.
-    pub long_setxattr: bool,
     /// Asks for [`EXPLICIT_INVAL_DATA`] instead of [`AUTO_INVAL_DATA`].
     pub explicit_invalidation: bool,
     pub idmap: bool,
@@ -137,7 +135,7 @@ fn agree(offer: Offer, terms: Terms) -> (Vec<u8>, Vec<&'static str>) {
     let optional = [
         Some(if terms.explicit_invalidation { EXPLICIT_INVAL_DATA } else { AUTO_INVAL_DATA }),
         terms.acls.then_some(POSIX_ACL),
-        terms.long_setxattr.then_some(SETXATTR_EXT),
+        terms.acls.then_some(SETXATTR_EXT),
         terms.idmap.then_some(ALLOW_IDMAP),
         offer.has(HAS_SYNCFS.0).then_some(HAS_SYNCFS),
         terms.request_timeout.map(|_| REQUEST_TIMEOUT),

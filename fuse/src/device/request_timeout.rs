@@ -8,6 +8,8 @@
 use std::fs;
 use std::time::Duration;
 
+use cairn_proto::units;
+
 /// Shortest timeout of the kernel, in seconds, to which it raises shorter ones, and interval of its checks.
 const MIN_KERNEL_TIMEOUT: u64 = 15;
 /// Margin between the last reply and the kernel's timeout: the timeout divided by the first number, and at
@@ -60,9 +62,9 @@ impl RequestTimeout {
             && within < needed
         {
             tracing::warn!(
-                "fs.fuse.max_request_timeout is {seconds} s: operations that take longer than {} s fail, and so does \
+                "fs.fuse.max_request_timeout is {seconds}: operations that take longer than {} fail, and so does \
                  waiting for a lock; set it to 0, or to {} and more, and mount again",
-                within.as_secs(),
+                units::span(within.as_secs() * 1000),
                 needed.as_secs() * MARGIN.0 / (MARGIN.0 - 1) + 1
             );
         }

@@ -8,7 +8,7 @@ use cairn_engine::write_back::{Cause, Scope};
 use cairn_proto::fs::{self, LockRange};
 use prost::Message;
 
-/// The kinds of entries.
+/// The kinds of entries. Number 11 is taken.
 pub(crate) const MOUNT: u64 = 1;
 pub(crate) const SESSIONS: u64 = 2;
 /// By the number of the handle, as is [`DIRECTORY`].
@@ -19,12 +19,10 @@ pub(crate) const FCNTL_LOCKS: u64 = 5;
 pub(crate) const FLOCK_LOCKS: u64 = 6;
 /// By its node, with the number of the kernel's references.
 pub(crate) const ALIAS: u64 = 7;
-/// Whether a loss of delegated changes is still to be reported. Version 0.2.0 also sets it while such changes are pending.
+/// Whether a loss of delegated changes is still to be reported.
 pub(crate) const LOST_NAMES: u64 = 8;
 pub(crate) const LEFT: u64 = 9;
 pub(crate) const UNREPORTED_LOSS: u64 = 10;
-/// Written by version 0.2.0 only, for threads with pending changes.
-pub(crate) const UNSYNCED_THREAD: u64 = 11;
 /// By inode.
 pub(crate) const LOSS: u64 = 12;
 /// It is not known whether the requests that the kernel repeats were executed.
@@ -62,16 +60,16 @@ pub(crate) struct MountEntry {
     /// The numbers of the file system, as `0:52`; empty if they are not known.
     #[prost(string, tag = "10")]
     pub device_number: String,
-    /// The latest process writes [`LOSS`]. One of version 0.2.0 does not, and drops this field and the next.
+    /// The latest process writes [`LOSS`]. Only version 0.6.0 reads this.
     #[prost(bool, tag = "11")]
     pub keeps_losses: bool,
     /// The size of the replay log; 0: there is none.
     #[prost(uint64, tag = "12")]
     pub replay_bytes: u64,
-    /// The kernel sends `setxattr` in a form that version 0.2.0 cannot decode.
+    /// The kernel sends `setxattr` in its long form. Only version 0.6.0 reads this field and the next.
     #[prost(bool, tag = "13")]
     pub has_long_setxattr: bool,
-    /// The kernel drops no pages by itself, which versions before 0.4.0 rely on.
+    /// The kernel drops no pages by itself.
     #[prost(bool, tag = "14")]
     pub has_explicit_invalidation: bool,
 }
@@ -94,7 +92,7 @@ pub(crate) struct FileEntry {
     /// Those of `open`.
     #[prost(int32, tag = "2")]
     pub flags: i32,
-    /// Set by version 0.2.0: writes would be lost with the process, or are lost and not reported yet.
+    /// Writes are pending or lost. It is only read: a keeper may start this program after any earlier one.
     #[prost(bool, tag = "3")]
     pub is_unsynced: bool,
     /// Locks that were taken through it are lost.
@@ -103,7 +101,7 @@ pub(crate) struct FileEntry {
     /// Its next sync has to report that changes of names are lost.
     #[prost(bool, tag = "5")]
     pub has_lost_names: bool,
-    /// Writes are lost. This field and the next are shared with version 0.2.0, which knows no [`LOSS`].
+    /// Writes are lost, and the descriptor fails even if the file has no [`LOSS`] any more.
     #[prost(bool, tag = "6")]
     pub has_lost_writes: bool,
     /// A quota is why writes are lost. It counts only beside a [`LeftEntry`].
@@ -143,7 +141,7 @@ pub(crate) struct PagesEntry {
     pub version: u64,
     #[prost(int64, tag = "2")]
     pub mtime_ns: i64,
-    /// The kernel has written some back. Tag 3 is taken by version 0.3.0.
+    /// The kernel has written some back. Tag 3 is taken.
     #[prost(bool, tag = "4")]
     pub is_mapped: bool,
 }
@@ -213,8 +211,7 @@ pub(crate) struct LeftEntry {
     /// Requests that wait for a lock, as the kernel sent them.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub waiting: Vec<Bytes>,
-    /// The directories that are being listed, by handle. They have no [`DIRECTORY`] meanwhile, so that version 0.2.0 fails their
-    /// handles: it would take their offsets for the end.
+    /// The directories that are being listed, by handle, which version 0.6.0 leaves here in place of their [`DIRECTORY`].
     #[prost(btree_map = "uint64, message", tag = "2")]
     pub listings: BTreeMap<u64, DirectoryEntry>,
 }

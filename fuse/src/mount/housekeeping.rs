@@ -8,6 +8,7 @@ use std::time::Duration;
 use cairn_engine::File;
 use cairn_host::timer::next_tick;
 use cairn_proto::snapshot::is_inside;
+use cairn_proto::units;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
@@ -163,8 +164,8 @@ pub(crate) async fn abort_overdue_requests(mount: Weak<MountState>, within: Dura
         for unique in mount.parts.requests.interrupts.abort_overdue(within) {
             tracing::warn!(
                 unique,
-                "request aborted after {} s, before the kernel ends the mount; raise fs.fuse.max_request_timeout",
-                within.as_secs()
+                "request aborted after {}, before the kernel ends the mount; raise fs.fuse.max_request_timeout",
+                units::span(within.as_secs() * 1000)
             );
             mount.parts.device.answer(unique, Err(libc::ETIMEDOUT));
         }

@@ -25,7 +25,6 @@ use cairn_host::mountinfo::mounted_at;
 use cairn_host::sd_notify::Stored;
 use cairn_ops::http::StatusSource;
 use cairn_proto::fs::{FileKind, NodeRef};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result};
 use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
@@ -61,7 +60,7 @@ pub fn mount(cluster: Cluster, options: MountOptions) -> BoxFuture<'static, Resu
                 .because("mount option idmap: the kernel allows it only with default_permissions"));
         }
         let root = find_root(&cluster, &options.subdir).await?;
-        let terms = terms(&cluster, &options).await;
+        let terms = terms(&cluster, &options);
         let mounted = tokio::task::spawn_blocking(move || mount_at(cluster, options, root, terms)).await;
         mounted.map_err(|error| ErrorCode::Io.because(format!("mounting: {error}")))?
     })
@@ -174,17 +173,13 @@ pub(crate) fn start_threads(mount: Arc<MountState>) -> Result<MountHandle> {
     Ok(MountHandle { mount_point, ended: end, mount: weak, last_paths })
 }
 
-pub(crate) async fn terms(cluster: &Cluster, options: &MountOptions) -> Terms {
+pub(crate) fn terms(cluster: &Cluster, options: &MountOptions) -> Terms {
     // The kernel then checks permissions in any case. A list does not match attributes that are overridden.
     let acls = options.default_permissions && options.attr_override.is_empty();
     Terms {
         acls,
-        // Until the upgrade is finalized, the mount may have to go back to version 0.2.0.
-        long_setxattr: acls && cluster.has_feature_level(LEVEL_0_3).await,
-        // The same for version 0.3.0. And reads have to ask if the checks of open files cannot keep `attr_timeout`.
-        explicit_invalidation: cluster.uses_leases()
-            && options.attr_ttl >= FOLLOW_INTERVAL.0
-            && cluster.has_feature_level(LEVEL_0_4).await,
+        // Reads have to ask if the checks of open files cannot keep `attr_timeout`.
+        explicit_invalidation: cluster.uses_leases() && options.attr_ttl >= FOLLOW_INTERVAL.0,
         idmap: options.idmap,
         read_ahead_bytes: u32::try_from(options.read_ahead_kib.saturating_mul(1024)).unwrap_or(u32::MAX),
         request_timeout: RequestTimeout::of_this_kernel().seconds(),
@@ -284,16 +279,6 @@ impl MountHandle {
     /// Returns the files that a keeper has to have, so that the mount outlives this process.
     pub fn kept_files(&self) -> io::Result<Stored> {
         self.mount.upgrade().map_or(Ok(Stored::new()), |mount| mount.kept_files())
-    }
-
-    /// Whether the kernel sends requests that version 0.2.0 cannot decode.
-    pub fn has_long_setxattr(&self) -> bool {
-        self.mount.upgrade().is_some_and(|mount| mount.fixed.has_long_setxattr)
-    }
-
-    /// Whether the kernel keeps pages that versions before 0.4.0 expect it to drop.
-    pub fn has_explicit_invalidation(&self) -> bool {
-        self.mount.upgrade().is_some_and(|mount| mount.fixed.has_explicit_invalidation)
     }
 
     /// Commits everything, and makes programs wait for a successor. After an error, the mount goes on as before.

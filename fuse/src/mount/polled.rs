@@ -27,7 +27,7 @@ impl PolledMount {
         kernel: impl Kernel + 'static,
     ) -> io::Result<PolledMount> {
         let root = find_root(&cluster, &options.subdir).await.map_err(io::Error::other)?;
-        let terms = terms(&cluster, &options).await;
+        let terms = terms(&cluster, &options);
         initialize(cluster, options, Device::new(kernel, root), terms, Some(LOG_BYTES)).map(PolledMount)
     }
 

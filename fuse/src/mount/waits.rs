@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_engine::WaitCause;
 use cairn_host::timer::next_tick;
+use cairn_proto::units;
 use tokio::time::Instant;
 
 use crate::mount::state::MountState;
@@ -27,7 +28,7 @@ pub struct Wait {
 
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "has waited for {} s: {}", self.length.as_secs(), self.cause)
+        write!(f, "has waited for {}: {}", units::span(self.length.as_secs() * 1000), self.cause)
     }
 }
 

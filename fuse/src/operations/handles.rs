@@ -62,10 +62,6 @@ impl Lookups {
     /// Asks the namenode for the parent of a directory.
     pub(super) async fn parent_of(&self, inode: u64) -> Result<Attr> {
         let parent = NodeRef { inode, path: if inode == self.device.root() { "" } else { ".." }.into() };
-        match self.cluster.stat(&ROOT, parent, false).await {
-            // A namenode of an older version cannot look up `..`.
-            Err(error) if error.code == ErrorCode::Invalid => Err(ErrorCode::Stale.because(error.detail)),
-            found => found,
-        }
+        self.cluster.stat(&ROOT, parent, false).await
     }
 }

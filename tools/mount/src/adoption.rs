@@ -49,7 +49,7 @@ pub(super) fn group_of(pid: i32) -> String {
 }
 
 /// Whether a process is one of this user. The id that a socket reports may have passed to another process.
-pub(super) fn belongs_to(pid: i32, uid: u32) -> bool {
+fn belongs_to(pid: i32, uid: u32) -> bool {
     status(pid, "Uid:") == Some(uid.to_string())
 }
 

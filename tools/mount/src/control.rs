@@ -57,7 +57,7 @@ const SHUTDOWN: &str = "shutdown";
 const ADOPTED: &str = "adopted";
 const RELEASE: &str = "release";
 /// The cause with which a request of a later version fails.
-pub const UNKNOWN_REQUEST: &str = "unknown request";
+const UNKNOWN_REQUEST: &str = "unknown request";
 
 /// A request to go on with another program, and the channel for the reason why not.
 pub type Restart = (PathBuf, oneshot::Sender<String>);
@@ -278,8 +278,7 @@ impl fmt::Display for NoAnswer {
 }
 
 impl MountProcess {
-    /// Connects to the process behind `mount`. None: it has ended, is too old, or in another network
-    /// namespace.
+    /// Connects to the process behind `mount`. None: it has ended, or is in another network namespace.
     pub async fn of(mount: &MountRecord) -> Option<MountProcess> {
         let table = tokio::fs::read(SOCKETS).await.unwrap_or_default();
         for name in names_for(&String::from_utf8_lossy(&table), &mount.device) {
@@ -341,7 +340,7 @@ impl MountProcess {
         answer.strip_prefix(OPTIONS).map(str::to_owned).ok_or(NoAnswer::Failed(answer))
     }
 
-    /// Returns for how long and why the mount has waited; `None`: it does not wait. Versions before 0.6.0 fail.
+    /// Returns for how long and why the mount has waited; `None`: it does not wait.
     pub async fn longest_wait(&mut self, limit: Duration) -> Result<Option<String>, NoAnswer> {
         Ok(self.request("wait", limit).await?.strip_prefix(WAIT).map(str::to_owned))
     }
@@ -399,7 +398,7 @@ fn names_for(table: &str, device: &str) -> Vec<String> {
     names
 }
 
-/// Versions before 0.3.0 have none in their names.
+/// Returns the number at the end of a name; 0 if it has none.
 fn generation(name: &str) -> u64 {
     name.rsplit_once('.').and_then(|(_, number)| number.parse().ok()).unwrap_or(0)
 }

@@ -45,7 +45,8 @@ pub fn is_kept() -> bool {
     env::var_os(SERVING).is_some_and(|value| value == KEPT)
 }
 
-/// Whether the keeper is of version 0.2.0, which can kill this process when systemd stops its session. A restart keeps it.
+/// Whether the keeper is of version 0.2.0, which can kill this process when systemd stops its session. A keeper outlives every
+/// upgrade, and starts the latest program after a crash without a trial that could refuse it.
 pub(super) fn has_outdated_keeper() -> bool {
     is_kept() && env::var_os(KEEPER_VERSION).is_none() && systemd::is_running()
 }

@@ -121,7 +121,6 @@ pub fn served(options: &MountOptions) -> String {
         word("allow_other", options.allow_other),
         word("default_permissions", options.default_permissions),
         word("delegate", options.delegate),
-        // Only if it is off: the program that remounts may be an earlier one, which does not know the option.
         (!options.delegate_existing).then(|| "nodelegate_existing".into()),
         options.idmap.then(|| "idmap".into()),
         options.snapshot_times.then(|| "snapshot_times".into()),

@@ -11,8 +11,7 @@ use cairn_cli::output::print_line;
 use cairn_host::mountinfo::{self, MountRecord};
 use tokio::time::{Instant, sleep};
 
-use super::control::{MountProcess, NoAnswer, UNKNOWN_REQUEST};
-use super::startup_files::OwnMount;
+use super::control::{MountProcess, NoAnswer};
 
 /// Time for a process to commit what is written, and again for its successor to serve.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,19 +59,12 @@ async fn restart(mount: &MountRecord, mut process: MountProcess, program: &Path)
     let Some(text) = program.to_str().filter(|text| !text.contains('\n')) else {
         bail!("{shown}: not restarted: the path of this program is not one line of text");
     };
-    // A process of version 0.2.0 does not check this.
-    OwnMount::at(&mount.mount_point).locate(program).with_context(|| format!("{shown}: not restarted"))?;
     // The end of the connection is to mean that the program is replaced.
     if process.options(TIMEOUT).await == Err(NoAnswer::Gone) {
         bail!("{shown}: not restarted: only root and the user who mounted it may do that");
     }
     match process.restart(text, TIMEOUT).await {
         Ok(()) => {}
-        Err(NoAnswer::Failed(cause)) if cause == UNKNOWN_REQUEST => {
-            bail!(
-                "{shown}: not restarted: its process is of an earlier version; unmount it, and mount it again"
-            )
-        }
         Err(NoAnswer::Late) => {
             bail!("{shown}: not restarted yet: the cluster does not answer; see `cairn status`")
         }

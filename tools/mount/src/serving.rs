@@ -17,6 +17,7 @@ use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use cairn_host::tls::right::Right;
 use cairn_ops::http::{self, AllowedHosts};
 use cairn_proto::limits::MAX_CLIENT_NAME;
+use cairn_proto::limits::MIN_FEATURE_LEVEL;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -100,6 +101,11 @@ fn listen(keeping: Keeping, ending: &Arc<Ending>) -> Result<(watch::Receiver<boo
 
 async fn mount_anew(config: cairn_engine::Config, options: MountOptions) -> Result<(Cluster, MountHandle)> {
     let cluster = client::connect_with(config).await?;
+    if !cluster.has_feature_level(MIN_FEATURE_LEVEL).await {
+        // Its refusal has the remedy, which the programs that use a mount would never see.
+        cluster.open_session().await?;
+    }
+
     let known = cluster.clone();
     cairn_host::spawn(async move {
         // Otherwise `cairn sessions` would not list a mount that only lists directories.
@@ -222,7 +228,7 @@ async fn serve_plan(plan: Plan, ready: fn()) -> Result<()> {
         tokio::select! {
             () = signalled => {}
             () = ending.reached(Phase::Released) => {}
-            () = hand_over(&mounted, &terms, leave, restarts, &mut watchdog) => {}
+            never = hand_over(&mounted, &terms, leave, restarts, &mut watchdog) => never,
         }
     };
     let release_device = || control.iter().for_each(ControlSocket::release_device);
@@ -268,17 +274,17 @@ async fn until_stopped(stop: &mut watch::Receiver<bool>) {
     }
 }
 
-/// Gives the mount to a successor when that is asked for, which ends this program. Returns if it is to be unmounted instead.
+/// Gives the mount to a successor when that is asked for, which ends this program.
 async fn hand_over(
     mounted: &MountHandle,
     terms: &Terms,
     mut leave: Option<Signal>,
     mut restarts: mpsc::Receiver<Restart>,
     watchdog: &mut Option<Watchdog>,
-) {
+) -> ! {
     loop {
         tokio::select! {
-            Some(()) = async { leave.as_mut()?.recv().await } => return succession::leave_to_keeper(mounted).await,
+            Some(()) = async { leave.as_mut()?.recv().await } => succession::leave_to_keeper(mounted).await,
             Some((program, failed)) = restarts.recv() => {
                 let is_watched = watchdog.take().is_some();
                 let error = succession::replace_program(mounted, terms, &program).await;

@@ -11,8 +11,6 @@ use cairn_cli::quoting::one_line;
 use cairn_cli::systemd;
 use cairn_fuse::Unmounting;
 use cairn_host::mountinfo::{MountRecord, mounted_at};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -84,26 +82,11 @@ pub(super) async fn unmount(dir: &Path, how: Unmounting) -> Result<()> {
 /// Ends the process of a mount, and waits until it has committed.
 async fn end(process: &mut MountProcess) -> Result<(), NoAnswer> {
     match process.release(UNLIMITED).await {
-        Err(NoAnswer::Failed(_)) => end_by_signal(process).await,
+        // Waiting for the end of a process that refuses would only hold up the shutdown.
+        refused @ Err(NoAnswer::Failed(_)) => process.commit(UNLIMITED).await.and(refused),
         lost @ Err(NoAnswer::Lost(_)) => lost,
         _ => process.ended(UNLIMITED).await,
     }
-}
-
-/// Ends a process of version 0.2.0, which does not wait for the cluster after a signal.
-async fn end_by_signal(process: &mut MountProcess) -> Result<(), NoAnswer> {
-    let committed = loop {
-        match process.commit(UNLIMITED).await {
-            Err(NoAnswer::Failed(_)) => tokio::time::sleep(INTERVAL).await,
-            committed => break committed,
-        }
-    };
-    let Some(pid) = process.pid.filter(|pid| adoption::belongs_to(*pid, process.uid)) else {
-        return committed;
-    };
-    // It may have ended by itself just now.
-    let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-    committed.and(process.ended(UNLIMITED).await)
 }
 
 /// Tells all mounts of the shutdown, and ends those that are left when the barrier is the only unit that is stopping. systemd

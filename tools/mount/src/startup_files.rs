@@ -116,7 +116,7 @@ impl OwnMount {
     /// Gives the command of a successor a working directory and an environment that do not lead into the mount.
     pub fn keep_outside(&self, command: &mut Command) {
         let start = START_DIRECTORY.as_deref();
-        // Version 0.2.0 knows only the working directory.
+        // For relative paths in the environment.
         let directory =
             start.filter(|start| !self.is_entered_by(start) && start.is_dir()).unwrap_or(Path::new("/"));
         command.current_dir(directory).envs(start.map(|start| (START_VARIABLE, start)));

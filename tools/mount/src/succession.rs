@@ -27,10 +27,8 @@ const MOUNT_POINT: &str = "CAIRN_MOUNT_POINT";
 const LEFT: i32 = 75;
 /// Environment variable with the [`Terms`] of a mount: the process only checks that it could take it over.
 const TRIAL: &str = "CAIRN_MOUNT_TRIAL";
-/// What such a process prints if it decodes the long form of `setxattr`. Version 0.2.0 prints nothing.
-const KNOWS_LONG_SETXATTR: &str = "capability: SETXATTR_EXT";
-/// The same if it drops all outdated pages itself, which versions before 0.4.0 do not.
-const KNOWS_EXPLICIT_INVALIDATION: &str = "capability: EXPLICIT_INVAL_DATA";
+/// What such a process prints. A mount of version 0.6.0 refuses a successor without these lines.
+const CAPABILITIES: &str = "capability: SETXATTR_EXT\ncapability: EXPLICIT_INVAL_DATA";
 /// Time after which a restart is given up: before its command is, so that none happens after it was refused.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(50);
 /// Delay before the cluster is asked again after an error.
@@ -130,16 +128,13 @@ pub fn release_keeper() {
     KEPT_FILES.into_iter().for_each(sd_notify::unstore);
 }
 
-/// Ends this process, and leaves the mount with its keeper. Returns only if the cluster can never pass it on.
-pub async fn leave_to_keeper(mounted: &MountHandle) {
+/// Ends this process, and leaves the mount with its keeper.
+pub async fn leave_to_keeper(mounted: &MountHandle) -> ! {
     loop {
         match mounted.leave().await {
             Ok(_leaving) => {
                 tracing::info!("mount left to the next process");
                 std::process::exit(LEFT);
-            }
-            Err(error) if error.code == ErrorCode::NotSupported => {
-                return tracing::warn!(%error, "mount not left to the next process; it is unmounted");
             }
             Err(error) => {
                 tracing::warn!(%error, "mount not left to the next process yet; it goes on, and tries again")
@@ -167,27 +162,11 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
                 said.trim().lines().last().unwrap_or_default()
             );
         }
-        let is_recent = String::from_utf8_lossy(&tried.stdout).contains(KNOWS_LONG_SETXATTR);
-        if mounted.has_long_setxattr() && !is_recent {
-            bail!(
-                "{} is too old for this mount, and could not set extended attributes; unmount, and mount with it",
-                program.display()
-            );
-        }
-        if mounted.has_explicit_invalidation()
-            && !String::from_utf8_lossy(&tried.stdout).contains(KNOWS_EXPLICIT_INVALIDATION)
-        {
-            bail!(
-                "{} is too old for this mount, and would leave outdated pages; unmount, and mount with it",
-                program.display()
-            );
-        }
         let mut successor = same_command(program, mounted.mount_point());
         let leaving = mounted.leave().await?;
         sd_notify::pass(&mut successor, &leaving.files()?)?;
         tracing::info!(program = %program.display(), "mount restarts");
-        // Version 0.2.0 would never unblock them.
-        if is_recent { stop_signals().thread_block() } else { stop_signals().thread_unblock() }?;
+        stop_signals().thread_block()?;
         let failure = successor.exec();
         stop_signals().thread_unblock()?;
         Err::<!, _>(anyhow!(failure).context(shown()))
@@ -239,7 +218,6 @@ pub async fn try_out(config: cairn_engine::Config, terms: &Terms) -> Result<()> 
     }
     cluster.open_session().await?;
     cluster.close().await?;
-    cairn_cli::output::print_line(KNOWS_LONG_SETXATTR)?;
-    cairn_cli::output::print_line(KNOWS_EXPLICIT_INVALIDATION)?;
+    cairn_cli::output::print_line(CAPABILITIES)?;
     Ok(())
 }

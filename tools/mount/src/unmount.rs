@@ -141,8 +141,8 @@ async fn without_process(path: PathBuf, how: Unmounting) -> Result<()> {
             "cairn: umount: {shown}: the mount's process had ended before; what it had not committed is lost"
         ),
         false => format!(
-            "cairn: umount: {shown}: no connection to the mount's process (an older version, another network \
-             namespace, or a successor that waits for the cluster): it may still be committing what was written last"
+            "cairn: umount: {shown}: no connection to the mount's process (another network namespace, \
+             or a successor that waits for the cluster): it may still be committing what was written last"
         ),
     });
     Ok(())

@@ -13,8 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::KEPT_FILES;
 use crate::callers::activity::Phase;
 use crate::kernel_cache::ALL;
-use crate::ledger::Ledger;
-use crate::ledger::entries::{DIRECTORY, DirectoryEntry, LEFT, LeftEntry};
+use crate::ledger::entries::{LEFT, LeftEntry};
 use crate::mount::requests::dispatch;
 use crate::mount::state::MountState;
 
@@ -42,7 +41,6 @@ impl Drop for Leaving {
     fn drop(&mut self) {
         let mount = &self.mount;
         if self.has_left {
-            restore_listings(&mount.parts.ledger);
             mount.parts.ledger.remove([LEFT, 0, 0]);
             mount.parts.ledger.set_frozen(false);
         }
@@ -52,13 +50,6 @@ impl Drop for Leaving {
             dispatch::begin_again(mount, &self.runtime, &message);
         }
         mount.parts.requests.readers.unpause();
-    }
-}
-
-/// Gives the directories in [`LeftEntry::listings`] their own entries again.
-pub(super) fn restore_listings(ledger: &Ledger) {
-    for (_, left) in ledger.all::<LeftEntry>(LEFT).unwrap_or_default() {
-        left.listings.iter().for_each(|(&number, entry)| ledger.put([DIRECTORY, number, 0], entry));
     }
 }
 
@@ -95,7 +86,6 @@ impl MountState {
 
     /// Makes the mount ready for a successor. After an error it goes on as before.
     pub(crate) async fn leave(self: &Arc<MountState>) -> Result<Leaving> {
-        self.parts.cluster.check_succession().await?;
         let (deadline, mut wait) = (Instant::now() + self.parts.cluster.operation_timeout(), FIRST_WAIT);
         while Instant::now() < deadline {
             // While programs still go on, so that they wait only for what they write meanwhile.
@@ -142,7 +132,7 @@ impl MountState {
         {
             return Ok(None);
         }
-        // For a successor of version 0.2.0.
+        // A descriptor keeps its loss after the file's has been accepted.
         for handle in &self.parts.files.open.all() {
             let code = handle.lost_writes().map(|error| error.code);
             handle.entry.update(|entry| {
@@ -151,16 +141,8 @@ impl MountState {
             });
         }
         self.update_ledger();
-        let directories = self.parts.ledger.all::<DirectoryEntry>(DIRECTORY).unwrap_or_default().into_iter();
-        let left = LeftEntry {
-            waiting: self.parts.activity.passed_on.lock().clone().unwrap_or_default(),
-            listings: directories
-                .filter(|(_, entry)| entry.end > 0)
-                .map(|(key, entry)| (key[1], entry))
-                .collect(),
-        };
-        self.parts.ledger.put([LEFT, 0, 0], &left);
-        left.listings.keys().for_each(|&number| self.parts.ledger.remove([DIRECTORY, number, 0]));
+        let waiting = self.parts.activity.passed_on.lock().clone().unwrap_or_default();
+        self.parts.ledger.put([LEFT, 0, 0], &LeftEntry { waiting, ..LeftEntry::default() });
         if !self.parts.ledger.is_current() {
             return Err(
                 ErrorCode::Io.because("the mount's ledger could not be written; unmount, and mount again")

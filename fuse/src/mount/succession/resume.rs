@@ -17,7 +17,6 @@ use cairn_proto::{Error, ErrorCode, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::KEPT_FILES;
-use super::leave::restore_listings;
 use crate::callers::programs::Program;
 use crate::device::attach::{clone_device, fixed_options};
 use crate::device::kernel::Kernel;
@@ -117,24 +116,25 @@ impl Inheritance {
             entries.pop().map(|(_, value)| value)
         }
         let ledger = Arc::new(Ledger::open(ledger)?);
-        restore_listings(&ledger);
         let mount: MountEntry =
             only(ledger.all(entries::MOUNT)?).ok_or(io::Error::other("its ledger is empty"))?;
         let locks: Vec<(Key, LocksEntry)> =
             [ledger.all(entries::FCNTL_LOCKS)?, ledger.all(entries::FLOCK_LOCKS)?].concat();
         let recorded: SessionsEntry = only(ledger.all(entries::SESSIONS)?).unwrap_or_default();
         let left: Option<LeftEntry> = only(ledger.all(entries::LEFT)?);
+        for (&number, entry) in left.iter().flat_map(|left| &left.listings) {
+            ledger.put([entries::DIRECTORY, number, 0], entry);
+        }
         let log = (left.is_none() && mount.replay_bytes > 0)
             .then(|| open_log(&ledger, mount.replay_bytes))
             .transpose()?;
-        // Versions before 0.4.0 record a new session a moment after its first locks and changes.
+        // A predecessor may have recorded locks and changes before their session.
         let sessions: BTreeSet<u64> = locks
             .iter()
             .map(|(_, held)| held.session)
             .chain(recorded.sessions)
             .chain(log.as_ref().and_then(|log| log.session()))
             .collect();
-        ledger.all::<bool>(entries::UNSYNCED_THREAD)?.into_iter().for_each(|(key, _)| ledger.remove(key));
         let loss: UnreportedLossEntry = only(ledger.all(entries::UNREPORTED_LOSS)?).unwrap_or_default();
         Ok(Inheritance {
             device: Device::new(device, mount.root),
@@ -257,7 +257,6 @@ impl Inheritance {
         for user in self.blocked_users.iter().filter_map(|(key, _)| u32::try_from(key[1]).ok()) {
             cluster.block_user(user);
         }
-        // Version 0.2.0 only marks the handles.
         for (_, file) in self.files.iter().filter(|(_, file)| file.is_unsynced || file.has_lost_writes) {
             let error = match file.is_over_quota && self.left.is_some() {
                 true => ErrorCode::QuotaExceeded.because("writes before a restart of the mount"),
@@ -271,13 +270,10 @@ impl Inheritance {
         match &self.log {
             _ if self.left.is_some() => Ok(Replay::Complete),
             Some(log) => succession.replay(log).await,
-            // The marks of version 0.2.0 say whether anything was pending, and name the files only while they are open.
-            None if self.mount.keeps_losses || self.has_lost_names => {
+            None => {
                 cluster.add_loss(UNKNOWN_FILES, Loss::new(Cause::Crash, lost("changes")));
                 Ok(Replay::Failed(lost("changes")))
             }
-            None if self.files.iter().any(|(_, file)| file.is_unsynced) => Ok(Replay::Failed(lost("writes"))),
-            None => Ok(Replay::InDoubt),
         }
     }
 
