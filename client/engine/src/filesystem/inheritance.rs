@@ -1,7 +1,7 @@
 //! What commands and gateways request for a new file or directory. The namenodes apply the set-group-id bit, the default
 //! access control list and the policy of its directory to that request.
 
-use cairn_proto::limits::{DIRECTORY_GID, LEVEL_0_2};
+use cairn_proto::limits::DIRECTORY_GID;
 use cairn_proto::{Result, fs};
 
 use super::{FileSystem, Location};
@@ -18,8 +18,7 @@ pub const OWNER_WRITE_EXECUTE: u32 = 0o300;
 pub(super) enum Inheritance {
     #[default]
     Posix,
-    /// `gid` is the group to request.
-    Hdfs { gid: u32 },
+    Hdfs,
 }
 
 /// Returns the mode of a directory that is created because a path needs it, from that of the nearest existing one.
@@ -31,22 +30,19 @@ pub fn implicit_mode(nearest: u32) -> u32 {
 impl FileSystem {
     /// Switches to the rules of HDFS: new inodes get the group of their directory, and its policy overrides a requested
     /// replication. New directories are set-group-id, so that what mounts create in them has their group, too.
-    pub async fn following_hdfs(self) -> FileSystem {
-        let gid = if self.cluster.has_feature_level(LEVEL_0_2).await { DIRECTORY_GID } else { self.cred.gid };
-        FileSystem { inheritance: Inheritance::Hdfs { gid }, ..self }
+    pub fn following_hdfs(self) -> FileSystem {
+        FileSystem { inheritance: Inheritance::Hdfs, ..self }
     }
 
     /// Whether the rules of HDFS apply.
     pub fn follows_hdfs(&self) -> bool {
-        matches!(self.inheritance, Inheritance::Hdfs { .. })
+        matches!(self.inheritance, Inheritance::Hdfs)
     }
 
     /// Returns the request for a file of this user.
     pub fn new_file(&self, at: &Location, mode: u32) -> Result<fs::CreateFile> {
-        let (gid, prefer_directory) = match self.inheritance {
-            Inheritance::Posix => (self.cred.gid, false),
-            Inheritance::Hdfs { gid } => (gid, true),
-        };
+        let prefer_directory = self.follows_hdfs();
+        let gid = if self.follows_hdfs() { DIRECTORY_GID } else { self.cred.gid };
         let (at, uid, umask) = (Some(at.node()?), self.cred.uid, self.umask);
         Ok(fs::CreateFile { at, mode, umask, uid, gid, prefer_directory, ..Default::default() })
     }
