@@ -69,13 +69,17 @@ impl AsyncWrite for Counted<Stream> {
     }
 }
 
+fn directory_name() -> String {
+    format!("lease-holders-{}", std::process::id())
+}
+
 async fn connect(namenode: &str, sessions: usize) -> Result<Vec<FileSystem>> {
     let one = |_| async {
         let machine = Env { network: Arc::new(Counted(RealNetwork)), ..Env::default() };
         let config = Config { namenodes: vec![namenode.into()], leases: true, machine, ..Config::default() };
         let files = FileSystem::connect(config, &User::root()).await?;
-        #[expect(deprecated, reason = "leases need a session, which otherwise only a change opens")]
-        files.cluster().open_session().await?;
+        // Leases need a session, which a change opens.
+        files.create_dir_all(directory_name()).await?;
         Ok(files)
     };
     stream::iter(0..sessions).map(one).buffer_unordered(32).try_collect().await
@@ -95,8 +99,7 @@ fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
     let awake = background.block_on(connect(namenode, holders))?;
     let asleep = freezer.block_on(connect(namenode, frozen))?;
     let writer = own.block_on(connect(namenode, 1))?.remove(0);
-    let name = format!("lease-holders-{}", std::process::id());
-    let directory = own.block_on(writer.mkdir(name, 0o755, false))?;
+    let directory = own.block_on(writer.metadata(directory_name()))?;
     for (number, holder) in awake.iter().cloned().enumerate() {
         background.spawn(async move {
             sleep(LOOK_INTERVAL * number as u32 / holders as u32).await;

@@ -2,7 +2,6 @@
 //!
 //! The traits are private because implementations of `From` would make the engine's types part of the interface.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -17,11 +16,6 @@ pub(crate) trait Convert<T> {
     fn convert(self) -> T;
 }
 
-/// As [`Convert`], for a message of the engine that can contain a variant without a public counterpart.
-pub(crate) trait TryConvert<T> {
-    fn try_convert(self) -> Result<T>;
-}
-
 macro_rules! unchanged {
     ($($type:ty),*) => {$(
         impl Convert<$type> for $type {
@@ -33,7 +27,7 @@ macro_rules! unchanged {
 }
 // `u8` is absent, so that a `Vec<u8>` is moved as a whole.
 unchanged!((), bool, u32, u64, i64, usize, Vec<u8>, Bytes, String, OsString, PathBuf, Duration, SystemTime);
-unchanged!(AclEntries, Coding, BTreeMap<Bytes, Option<Bytes>>, cairn_host::Env, cairn_proto::fs::Tiering);
+unchanged!(AclEntries, Coding, cairn_host::Env, cairn_proto::fs::Tiering);
 
 impl<A: Clone + Convert<B>, B> Convert<B> for &A {
     fn convert(self) -> B {
@@ -53,39 +47,9 @@ impl<A: Convert<B>, B> Convert<Vec<B>> for Vec<A> {
     }
 }
 
-impl<A: Convert<B>, B> Convert<Box<B>> for Box<A> {
-    fn convert(self) -> Box<B> {
-        Box::new(A::convert(*self))
-    }
-}
-
-impl<A: Convert<B>, B, C: Convert<D>, D> Convert<(B, D)> for (A, C) {
-    fn convert(self) -> (B, D) {
-        (self.0.convert(), self.1.convert())
-    }
-}
-
 impl<A: Convert<B>, B, E: Convert<F>, F> Convert<Result<B, F>> for Result<A, E> {
     fn convert(self) -> Result<B, F> {
         self.map(A::convert).map_err(E::convert)
-    }
-}
-
-impl<A: TryConvert<B>, B> TryConvert<Option<B>> for Option<A> {
-    fn try_convert(self) -> Result<Option<B>> {
-        self.map(A::try_convert).transpose()
-    }
-}
-
-impl<A: TryConvert<B>, B> TryConvert<Vec<B>> for Vec<A> {
-    fn try_convert(self) -> Result<Vec<B>> {
-        self.into_iter().map(A::try_convert).collect()
-    }
-}
-
-impl<A: TryConvert<B>, B> TryConvert<B> for cairn_proto::Result<A> {
-    fn try_convert(self) -> Result<B> {
-        self.map_err(Convert::convert).and_then(A::try_convert)
     }
 }
 

@@ -10,9 +10,9 @@ macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal,)*) => {
         /// The kind of an [`Error`]. Numbers below 1000 are Linux `errno` values.
         ///
-        /// A code that the protocol has gained since version 0.2.0 is reported as [`ErrorCode::Io`], with its number in
+        /// A code of the protocol that is missing here is reported as [`ErrorCode::Io`], with its number in
         /// [`Error::detail`].
-        #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(u32)]
         pub enum ErrorCode { $($(#[$doc])* $name = $number,)* }
 
@@ -164,12 +164,6 @@ impl ErrorCode {
     }
 }
 
-impl fmt::Debug for ErrorCode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        <cairn_proto::ErrorCode as fmt::Debug>::fmt(&self.convert(), f)
-    }
-}
-
 /// The failure of an operation. `?` converts it to an `io::Error` of the corresponding kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
@@ -203,14 +197,6 @@ impl Error {
         self.code == ErrorCode::NoLeader
             && (ErrorCode::ALL.iter().any(has_remedy)
                 || ["TLS", "certificate"].iter().any(|word| self.detail.contains(word)))
-    }
-
-    /// Returns the error for a code of the protocol, which may be newer than [`ErrorCode`].
-    pub(crate) fn from_number(number: u32, detail: String) -> Error {
-        match ErrorCode::from_number(number) {
-            Some(code) => Error::new(code, detail),
-            None => Error::new(ErrorCode::Io, format!("{detail} (unknown error code {number})")),
-        }
     }
 }
 
@@ -249,9 +235,11 @@ impl From<ErrorCode> for Error {
 impl Convert<Error> for cairn_proto::Error {
     fn convert(self) -> Error {
         let number = self.code as u32;
-        // The description of a newer code would otherwise be lost.
-        let detail = if ErrorCode::from_number(number).is_some() { self.detail } else { self.to_string() };
-        Error::from_number(number, detail)
+        match ErrorCode::from_number(number) {
+            Some(code) => Error::new(code, self.detail),
+            // With the description of the newer code, which would otherwise be lost.
+            None => Error::new(ErrorCode::Io, format!("{self} (unknown error code {number})")),
+        }
     }
 }
 

@@ -8,7 +8,8 @@
 #![doc = include_str!("../examples/hello.rs")]
 //! ```
 //!
-//! The interface is stable: a program that compiles with version 0.2.0 also compiles with later versions.
+//! The interface is stable: a program that compiles with one release, and uses nothing deprecated, also compiles
+//! with the next.
 
 pub mod admin;
 mod cluster;
@@ -17,9 +18,6 @@ mod config;
 mod convert;
 mod error;
 pub mod filesystem;
-#[deprecated(since = "0.3.0", note = "frozen at version 0.2.0; prefer `FileSystem` and `Admin`")]
-#[allow(deprecated)]
-pub mod legacy;
 mod metadata;
 pub mod mirror;
 mod protection;
@@ -38,11 +36,6 @@ pub use config::Config;
 pub use error::{Error, ErrorCode, Result};
 #[doc(inline)]
 pub use filesystem::{FileSystem, OpenOptions};
-#[allow(deprecated)]
-#[doc(no_inline)]
-pub use legacy::{
-    Comparison, File, Handle, LOAN, Locked, Names, NamespaceSync, Probe, Succession, control, data, fs,
-};
 pub use metadata::{FileType, Metadata, User};
 pub use protection::Protection;
 pub use storage_policy::StoragePolicy;

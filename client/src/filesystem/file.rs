@@ -1,5 +1,6 @@
 //! Open files.
 
+use std::fs::TryLockError;
 use std::io;
 use std::io::SeekFrom;
 use std::ops::{Deref, DerefMut};
@@ -146,8 +147,50 @@ impl File {
         self.engine.sync_all().await.convert()
     }
 
+    /// Waits for an exclusive lock on the whole file. Reads then see what its earlier holders have written.
+    ///
+    /// The lock is advisory. It conflicts with those of all other `File`s, also in this process, and with `flock` on mounts.
+    /// It ends with [`File::unlock`], a drop, or [`FileSystem::close`]. A shared lock of this file is released first. If
+    /// the call is cancelled, it takes no lock.
+    ///
+    /// A process that is cut off for longer than its session's lease can lose the lock. Its uncommitted writes are then
+    /// dropped, and all later reads, writes and lock calls of this `File` fail with `SessionExpired`.
+    pub async fn lock(&self) -> Result<()> {
+        self.engine.lock().await.convert()
+    }
+
+    /// As [`File::lock`], for a lock that only excludes exclusive ones. An exclusive lock of this file is released first.
+    pub async fn lock_shared(&self) -> Result<()> {
+        self.engine.lock_shared().await.convert()
+    }
+
+    /// As [`File::lock`], but fails with `WouldBlock` if another lock conflicts.
+    pub async fn try_lock(&self) -> Result<(), TryLockError> {
+        granted(self.engine.try_lock().await.convert())
+    }
+
+    /// As [`File::lock_shared`], but fails with `WouldBlock` if another lock conflicts.
+    pub async fn try_lock_shared(&self) -> Result<(), TryLockError> {
+        granted(self.engine.try_lock_shared().await.convert())
+    }
+
+    /// Flushes this file, and releases its lock; does nothing if it has none. If the flush fails with writes that may still
+    /// be committed, the lock stays. Other files are not flushed.
+    pub async fn unlock(&self) -> Result<()> {
+        self.engine.unlock().await.convert()
+    }
+
     fn pinned(self: Pin<&mut Self>) -> Pin<&mut cairn_engine::filesystem::File> {
         Pin::new(&mut self.get_mut().engine)
+    }
+}
+
+/// Reports an attempt to lock as `std` does.
+fn granted(attempt: Result<bool>) -> Result<(), TryLockError> {
+    match attempt {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(TryLockError::WouldBlock),
+        Err(error) => Err(TryLockError::Error(error.into())),
     }
 }
 

@@ -3,13 +3,14 @@
 mod attributes;
 mod directory;
 mod file;
+mod layout;
 mod location;
 mod removal;
 mod snapshots;
+mod transaction;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 use crate::convert::Convert;
 use crate::{Cluster, Config, ErrorCode, Result};
@@ -19,15 +20,11 @@ pub use cairn_proto::acl::{Entries as AclEntries, Scope as AclScope, Tag as AclT
 pub use self::attributes::Access;
 pub use self::directory::{DirEntry, ReadDir, Walk, WalkError};
 pub use self::file::{AtomicFile, File, OpenOptions};
+pub use self::layout::{Extent, Replica};
 pub use self::location::Location;
 pub use self::removal::RemoveError;
 pub use self::snapshots::Snapshot;
-#[allow(deprecated)]
-#[doc(hidden)]
-pub use crate::legacy::{
-    hidden::{Draft, hidden_name, temporary_name},
-    rights,
-};
+pub use self::transaction::Transaction;
 pub use crate::metadata::{FileType, Metadata, User};
 
 /// The files of a cluster, for one user. Clones share the connection, and so do file systems of one [`Cluster`].
@@ -37,14 +34,11 @@ pub use crate::metadata::{FileType, Metadata, User};
 pub struct FileSystem {
     pub(crate) engine: cairn_engine::FileSystem,
     cluster: Cluster,
-    /// For the deprecated call that returns a reference to it.
-    #[allow(deprecated)]
-    pub(crate) cred: OnceLock<crate::fs::Cred>,
 }
 
 impl Convert<FileSystem> for cairn_engine::FileSystem {
     fn convert(self) -> FileSystem {
-        FileSystem { cluster: self.cluster().convert(), cred: OnceLock::new(), engine: self }
+        FileSystem { cluster: self.cluster().convert(), engine: self }
     }
 }
 

@@ -1,5 +1,7 @@
 //! An open file with a position, for tokio's traits.
 
+mod lock;
+
 use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, SeekFrom};
@@ -16,6 +18,7 @@ use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
+use self::lock::FileLock;
 use super::{FileSystem, Metadata, OpenOptions};
 use crate::Handle;
 use crate::open_files::file::{MAX_APPEND, stream};
@@ -32,6 +35,7 @@ pub struct File {
     content: crate::File,
     /// Once more, to learn of losses that `content` has reported already.
     witness: crate::File,
+    lock: Arc<FileLock>,
     /// Finishes what this file has accepted, wherever it is dropped.
     runtime: tokio::runtime::Handle,
     options: OpenOptions,
@@ -40,7 +44,7 @@ pub struct File {
     buffer: Bytes,
     /// Number of bytes read since the position last jumped.
     run: u64,
-    /// In a mutex only so that the file is `Sync`.
+    /// In a mutex so that the file is `Sync`.
     busy: Mutex<Busy>,
 }
 
@@ -49,6 +53,8 @@ pub struct File {
 struct Busy {
     /// The bytes after the buffer.
     reading: Option<BoxStream<'static, Result<Bytes>>>,
+    /// A lock was granted after the buffer and `reading` were filled.
+    is_read_ahead_outdated: bool,
     /// A write that was accepted, a truncation or a flush. A write returns the position after it.
     writing: Option<Shared<BoxFuture<'static, Result<Option<u64>>>>>,
     is_flushing: bool,
@@ -67,6 +73,7 @@ impl File {
         let content = files.cluster.open(&files.cred, handle.attr());
         File {
             witness: content.reopened(),
+            lock: FileLock::new(&files.cluster, &content),
             content,
             runtime: tokio::runtime::Handle::current(),
             files: files.clone(),
@@ -126,7 +133,7 @@ impl File {
             );
         }
         self.settle().await?;
-        self.content.write_at(offset, bytes).await
+        Arc::clone(&self.lock).fence(self.content.write_at(offset, bytes)).await
     }
 
     /// Shortens the file, or extends it with a hole.
@@ -134,22 +141,26 @@ impl File {
         self.check_writable()?;
         self.settle().await?;
         let content = self.content.clone();
-        self.finish_in_task(async move { content.truncate(size).await.map(|_| None) });
+        let truncate = async move { content.truncate(size).await.map(|_| None) };
+        self.finish_in_task(Arc::clone(&self.lock).fence(truncate));
         self.settle().await
     }
 
     /// Returns once all writes are on the disks of all replicas, and other clients see them.
     pub async fn sync_all(&mut self) -> Result<()> {
         self.settle().await?;
+        self.lock.confirm().await?;
         self.content.sync().await?;
         self.witness.check_losses()
     }
 
     fn check_readable(&self) -> Result<()> {
+        self.lock.check()?;
         if self.options.read { Ok(()) } else { Err(ErrorCode::NotPermitted.because("not open for reading")) }
     }
 
     fn check_writable(&self) -> Result<()> {
+        self.lock.check()?;
         if self.options.writes() {
             Ok(())
         } else {
@@ -176,6 +187,25 @@ impl File {
         let failed = |error| Err(ErrorCode::Io.because(format!("writing: {error}")));
         self.busy.get_mut().writing =
             Some(task.map(move |joined| joined.unwrap_or_else(failed)).boxed().shared());
+    }
+
+    /// Commits the writes of a file that is being dropped.
+    fn commit_in_background(&mut self) {
+        if self.busy.get_mut().writing.is_none()
+            && self.content.dirty_bytes() == 0
+            && !self.content.end_overwrite()
+        {
+            return;
+        }
+        let (written, content, dropped) =
+            (self.written(), self.content.clone(), self.content.dropped().subscribe());
+        // It leaves a loss for `FileSystem::close` to report, and what may still succeed to be retried.
+        self.finish_in_task(async move {
+            written.await;
+            drop(dropped);
+            content.end_overwrite();
+            content.commit().await.map(|()| None)
+        });
     }
 
     fn forget_read_ahead(&mut self) {
@@ -208,6 +238,9 @@ impl AsyncBufRead for File {
         let file = self.get_mut();
         file.check_readable()?;
         ready!(file.poll_written(cx))?;
+        if std::mem::take(&mut file.busy.get_mut().is_read_ahead_outdated) {
+            file.forget_read_ahead();
+        }
         while file.buffer.is_empty() {
             let mut reading = file.busy.get_mut().reading.take().unwrap_or_else(|| file.start_reading());
             let Poll::Ready(piece) = reading.poll_next_unpin(cx) else {
@@ -263,13 +296,13 @@ impl AsyncWrite for File {
         let is_append = file.options.append;
         let length = bytes.len().min(if is_append { MAX_APPEND } else { MAX_PAYLOAD });
         let bytes = Bytes::copy_from_slice(&bytes[..length]);
-        let mut write = Box::pin(async move {
+        let mut write = Box::pin(Arc::clone(&file.lock).fence(async move {
             let start = match is_append {
                 true => content.append(bytes).await?,
                 false => content.write_at(position, bytes).await.map(|()| position)?,
             };
             Result::<u64>::Ok(start + length as u64)
-        });
+        }));
         match write.poll_unpin(cx) {
             Poll::Ready(end) => file.position = end?,
             Poll::Pending => {
@@ -286,8 +319,12 @@ impl AsyncWrite for File {
         let file = self.get_mut();
         if !file.busy.get_mut().is_flushing && file.options.writes() {
             ready!(file.poll_written(cx))?;
+            let lock = Arc::clone(&file.lock);
             let (content, witness, busy) = (file.content.clone(), file.witness.clone(), file.busy.get_mut());
-            let flush = async move { content.flush().await.and(witness.check_losses()).map(|()| None) };
+            let flush = async move {
+                lock.confirm().await?;
+                content.flush().await.and(witness.check_losses()).map(|()| None)
+            };
             busy.writing = Some(flush.boxed().shared());
             busy.is_flushing = true;
         }
@@ -329,20 +366,7 @@ impl AsyncSeek for File {
 
 impl Drop for File {
     fn drop(&mut self) {
-        if self.busy.get_mut().writing.is_none()
-            && self.content.dirty_bytes() == 0
-            && !self.content.end_overwrite()
-        {
-            return;
-        }
-        let (written, content, dropped) =
-            (self.written(), self.content.clone(), self.content.dropped().subscribe());
-        // It leaves a loss for `FileSystem::close` to report, and what may still succeed to be retried.
-        self.finish_in_task(async move {
-            written.await;
-            drop(dropped);
-            content.end_overwrite();
-            content.commit().await.map(|()| None)
-        });
+        self.commit_in_background();
+        self.unlock_in_background();
     }
 }

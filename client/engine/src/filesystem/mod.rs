@@ -7,6 +7,7 @@ pub mod drafts;
 mod file;
 #[doc(hidden)]
 pub mod inheritance;
+mod layout;
 mod location;
 mod open_options;
 mod read_dir;
@@ -17,6 +18,7 @@ pub mod rights;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod transaction;
 mod walk;
 
 use std::ffi::{OsStr, OsString};
@@ -33,6 +35,7 @@ use futures::future::BoxFuture;
 
 pub use self::attributes::Access;
 pub use self::file::File;
+pub use self::layout::{Extent, Replica};
 pub use self::location::Location;
 pub use self::open_options::OpenOptions;
 pub use self::read_dir::{DirEntry, ReadDir};
@@ -41,6 +44,7 @@ pub use self::replace::AtomicFile;
 #[doc(hidden)]
 pub use self::replace::{Draft, is_draft_name};
 pub use self::snapshots::Snapshot;
+pub use self::transaction::{Expectation, Step};
 pub use self::walk::{Walk, WalkError};
 pub use crate::types::metadata::{FileType, Metadata, User};
 #[doc(hidden)]
@@ -279,14 +283,20 @@ impl FileSystem {
 
     fn rename_as(&self, from: Location, to: Location, mode: fs::RenameMode) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            if (from.names_directory() || to.names_directory())
-                && !self.symlink_metadata(&from).await?.is_dir()
-            {
-                return Err(ErrorCode::NotDirectory.because(from.to_string()));
-            }
-            let ask = fs::Rename { from: Some(from.node()?), to: Some(to.node()?), mode: mode.into() };
-            self.cluster.rename(&self.cred, ask).await
+            self.cluster.rename(&self.cred, self.rename_request(&from, &to, mode).await?).await
         })
+    }
+
+    async fn rename_request(
+        &self,
+        from: &Location,
+        to: &Location,
+        mode: fs::RenameMode,
+    ) -> Result<fs::Rename> {
+        if (from.names_directory() || to.names_directory()) && !self.symlink_metadata(from).await?.is_dir() {
+            return Err(ErrorCode::NotDirectory.because(from.to_string()));
+        }
+        Ok(fs::Rename { from: Some(from.node()?), to: Some(to.node()?), mode: mode.into() })
     }
 
     /// Removes a name that is not a directory. It does not go to the trash.

@@ -3,7 +3,6 @@
 use std::io::{self, Cursor, SeekFrom};
 use std::time::{Duration, SystemTime};
 
-use cairn_proto::limits::FEATURE_LEVEL;
 use futures::StreamExt;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -15,7 +14,7 @@ use crate::{Protection, TreeState};
 
 /// A cluster, whose servers stop when it is dropped.
 pub(super) struct Servers {
-    group: Group,
+    pub(super) group: Group,
     _datanodes: [Datanode; 1],
 }
 
@@ -23,7 +22,6 @@ impl Servers {
     pub(super) async fn start() -> Servers {
         let datanodes = [Datanode::start(FaultMode::Well).await];
         let group = Group::start(1, &datanodes).await;
-        group.upgrade(FEATURE_LEVEL);
         Servers { group, _datanodes: datanodes }
     }
 

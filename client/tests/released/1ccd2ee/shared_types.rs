@@ -1,13 +1,10 @@
-//! The methods of the types that c4d9b22 took from other crates. `cargo semver-checks` does not see them.
+//! The methods of the types that 0.6.0 takes from other crates. `cargo semver-checks` does not see them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use cairn_client::filesystem::{AclEntries, AclScope, AclTag};
-use cairn_client::{Config, Error, ErrorCode, fs};
-use cairn_host::Env;
-use cairn_host::tls::Tls;
-use cairn_proto::coding::Coding;
+use cairn_client::{Coding, Config, Env, Error, ErrorCode, Tls};
 
 fn acl(scope: AclScope, map: BTreeMap<(AclScope, AclTag), u32>) -> Result<AclEntries, String> {
     let spec = AclEntries(map);
@@ -30,13 +27,9 @@ fn errors(code: ErrorCode) -> [Error; 3] {
     let _: (i32, bool, &str, &str) = (code.errno(), code.is_final(), code.text(), code.remedy());
     let _: (&[ErrorCode], Option<ErrorCode>) = (ErrorCode::ALL, ErrorCode::from_number(2));
     let _: (std::io::ErrorKind, cairn_proto::error::RetryAction) = (code.io_kind(), code.reaction());
-    [code.into(), code.because(""), fs::Error::from(Error::new(code, "")).into()]
+    [code.into(), code.because(""), Error::new(code, "")]
 }
 
-fn messages(mut extent: fs::Extent, mut counts: fs::TrafficCounts) -> Vec<u8> {
-    counts += fs::TrafficCounts::default();
-    let _: (bool, u64) = (extent.absorb(&fs::Extent::default()), counts.bytes());
-    let conflict = fs::DelegationConflict::with_portion(1, 2);
-    let _: (Error, Option<u64>) = (conflict.error(), fs::DelegationConflict::recalled_portion(2));
-    prost::Message::encode_to_vec(&fs::Error::from(conflict))
+fn at_their_own_paths(env: Env, tls: Tls, coding: Coding) {
+    let _: (cairn_host::Env, cairn_host::tls::Tls, cairn_proto::coding::Coding) = (env, tls, coding);
 }

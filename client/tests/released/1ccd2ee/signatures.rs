@@ -1,12 +1,15 @@
-//! The documented methods of `FileSystem`, `Admin` and their types in c4d9b22.
+//! The signatures of the functions of 0.6.0.
 
+use bytes::Bytes;
 use cairn_client::admin::{Session, Setting, Status};
 use cairn_client::filesystem::{
     Access, AclEntries as Entries, AtomicFile, DirEntry, File, Location, ReadDir, RemoveError, Snapshot,
-    Walk, WalkError,
+    Walk, WalkError, if_exists,
 };
+use cairn_client::mirror::{End, Options, Promoted, Round, is_refusal, promote, round};
 use cairn_client::{
-    Admin, Cluster, Config, FileSystem, FileType, Metadata, OpenOptions, Protection, Result, User,
+    Admin, Change, Cluster, Config, Error, FileSystem, FileType, Metadata, Metrics, OpenOptions, Protection,
+    Result, TreeEntry, TreeState, User, for_user,
 };
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
@@ -378,4 +381,81 @@ fn walk_prune(it: &mut Walk) {
 }
 async fn walk_next_entry(it: &mut Walk) -> Result<Option<DirEntry>, WalkError> {
     Walk::next_entry(it).await
+}
+async fn file_system_changes(
+    it: &FileSystem,
+    at: impl Into<Location>,
+    states: [TreeState; 2],
+    is_shown: impl Fn(&TreeEntry) -> bool,
+) -> Result<Vec<Change>> {
+    FileSystem::changes(it, at, states, is_shown).await
+}
+fn tree_entry_path_in(it: &TreeEntry, directory: &[u8]) -> Vec<u8> {
+    TreeEntry::path_in(it, directory)
+}
+async fn file_metadata(it: &mut File) -> Result<Metadata> {
+    File::metadata(it).await
+}
+async fn file_read_at(it: &File, offset: u64, length: usize) -> Result<Bytes> {
+    File::read_at(it, offset, length).await
+}
+async fn file_write_at(it: &mut File, offset: u64, bytes: Bytes) -> Result<()> {
+    File::write_at(it, offset, bytes).await
+}
+async fn file_set_len(it: &mut File, size: u64) -> Result<()> {
+    File::set_len(it, size).await
+}
+async fn file_sync_all(it: &mut File) -> Result<()> {
+    File::sync_all(it).await
+}
+fn call_if_exists<T>(result: Result<T>) -> Result<Option<T>> {
+    if_exists(result)
+}
+async fn call_round(source: &End, target: &End, options: &Options) -> Result<Round> {
+    round(source, target, options).await
+}
+async fn call_promote(target: &End) -> Result<Promoted> {
+    promote(target).await
+}
+fn call_is_refusal(error: &Error) -> bool {
+    is_refusal(error)
+}
+fn call_for_user<F: Future>(uid: u32, work: F) -> impl Future<Output = F::Output> {
+    for_user(uid, work)
+}
+fn protection_for_files(it: Protection, default_replication: u32) -> Protection {
+    Protection::for_files(it, default_replication)
+}
+fn protection_numbers(it: Protection) -> (u32, u32) {
+    Protection::numbers(it)
+}
+fn protection_on_disk(it: Protection, bytes: u64) -> u64 {
+    Protection::on_disk(it, bytes)
+}
+fn protection_content_of(it: Protection, on_disk: u64) -> u64 {
+    Protection::content_of(it, on_disk)
+}
+fn protection_datanodes(it: Protection) -> usize {
+    Protection::datanodes(it)
+}
+async fn cluster_connect(config: Config) -> Result<Cluster> {
+    Cluster::connect(config).await
+}
+async fn cluster_close(it: &Cluster) -> Result<()> {
+    Cluster::close(it).await
+}
+async fn cluster_flush(it: &Cluster) -> Result<()> {
+    Cluster::flush(it).await
+}
+fn cluster_is_flushed(it: &Cluster) -> bool {
+    Cluster::is_flushed(it)
+}
+fn cluster_operation_timeout(it: &Cluster) -> Duration {
+    Cluster::operation_timeout(it)
+}
+fn cluster_cluster_id(it: &Cluster) -> String {
+    Cluster::cluster_id(it)
+}
+fn cluster_metrics(it: &Cluster) -> Metrics {
+    Cluster::metrics(it)
 }

@@ -1,4 +1,4 @@
-//! A program with the items that 3906967 has added.
+//! A program that sets and reads storage policies.
 use std::time::Duration;
 
 use cairn_client::{
@@ -23,6 +23,16 @@ pub(crate) async fn run(address: String) -> Result<()> {
 
     let refused = files.set_storage_policy("/aging", "1x@tape".parse()?).await;
     assert!(refused.is_err_and(|error| error.code == ErrorCode::Invalid));
+
+    files.create_dir_all("/whole/below").await?;
+    files.write("/whole/below/f", "content").await?;
+    files.set_storage_policy_all("/whole", policy).await?;
+    for path in ["/whole", "/whole/below", "/whole/below/f"] {
+        assert_eq!(files.metadata(path).await?.storage_policy(), policy, "{path}");
+    }
+
+    let refused = files.set_storage_policy_all("/absent", Protection::Replicas(1).into()).await;
+    assert!(refused.is_err_and(|error| error.code == ErrorCode::NotFound));
 
     parts_of_a_policy()?;
     files.close().await

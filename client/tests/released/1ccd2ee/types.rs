@@ -1,10 +1,9 @@
-//! All fields and variants of the exhaustive types of c4d9b22 that are not messages.
+//! All fields and variants of the exhaustive types of 0.6.0.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::filesystem::rights::{Extended, Rights};
-use cairn_client::filesystem::{AclEntries, AclScope, AclTag};
+use cairn_client::filesystem::{AclScope, AclTag};
 use cairn_client::mirror::*;
 use cairn_client::*;
 use cairn_host::{Env, clock, net, tls};
@@ -23,12 +22,10 @@ all_fields! {
         delegated_inodes: u64, deeds_waiting: u64, deeds: u64, hedged_reads: u64 }
     User { uid: u32, gid: u32, groups: Vec<u32> }
     Error { code: ErrorCode, detail: String }
-    Probe { reply: control::GetLeaderReply, round_trip: Duration, ahead_ns: Option<i64> }
     TreeEntry { path: Vec<u8>, metadata: Metadata }
     Difference { directory: u64, name: Vec<u8>, before: Option<TreeEntry>, after: Option<TreeEntry> }
     End { cluster: Cluster, user: User, path: Vec<u8> }
     Options { existing: bool, anew: bool, take_over: bool, bytes_per_second: u64, keep: Duration }
-    Rights { mode: u32, owner: (u32, u32), lists: AclEntries, extended: Extended }
     Env { network: Arc<dyn net::Network>, clock: Arc<dyn clock::Clock>, tls: Option<tls::Tls> }
 }
 
@@ -51,5 +48,8 @@ all_variants! {
         DiskFull = 1027, DiskFailed = 1028, ChainBroken = 1029, ChunkBusy = 1030, InvalidCapability = 1031 }
     AclScope { Access, Default }
     AclTag { Owner, User(u32), OwningGroup, Group(u32), Mask, Others }
-    Locked { Done { session: u64, attr: fs::Attr }, Refused(fs::LockConflict) }
+}
+
+fn mixed(round: Round) -> Vec<Vec<u8>> {
+    round.mixed
 }

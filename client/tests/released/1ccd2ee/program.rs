@@ -45,7 +45,13 @@ pub(crate) async fn run(address: String) -> io::Result<()> {
     let missing = io::Error::from(files.metadata("/d/none").await.expect_err("no such file"));
     assert!(missing.downcast::<Error>().is_ok_and(|error| error.code == ErrorCode::NotFound));
 
-    let status = Admin::new(files.cluster(), &user).status().await?;
+    let admin = Admin::new(files.cluster(), &user);
+    admin.change_setting("safe_mode", Some(1)).await?;
+    assert!(files.create_dir("/safe").await.is_err_and(|error| error.is_safe_mode()));
+    admin.change_setting("safe_mode", None).await?;
+    assert!(files.metadata("/safe").await.is_err_and(|error| !error.is_safe_mode()));
+
+    let status = admin.status().await?;
     let _: [u64; 5] =
         [status.capacity, status.available, status.files, status.under_replicated, status.missing];
     assert!(status.namenodes.iter().any(|node| node.is_leader && node.is_reachable));
