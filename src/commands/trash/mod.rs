@@ -52,17 +52,7 @@ pub async fn keep(client: Client, args: Keep) -> Result<()> {
         client.cluster().set_trash(client.cred(), keep_ns).await?;
     }
     let keep_ns = client.cluster().trash(client.cred(), false).await?.keep_ns;
-    output::print_line(if keep_ns == 0 { "off".into() } else { kept(keep_ns / MS) })
-}
-
-fn kept(ms: i64) -> String {
-    match ms {
-        86_400_000.. if ms % 3_600_000 == 0 => match (ms / 86_400_000, ms % 86_400_000 / 3_600_000) {
-            (days, 0) => format!("{days} d"),
-            (days, hours) => format!("{days} d {hours} h"),
-        },
-        _ => output::span(ms.unsigned_abs()),
-    }
+    output::print_line(if keep_ns == 0 { "off".into() } else { output::span((keep_ns / MS).unsigned_abs()) })
 }
 
 #[cfg(test)]
@@ -70,11 +60,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_to_keep_things_for_are_read_and_shown() {
+    fn spans_to_keep_things_for_are_read() {
         assert_eq!(retention_ns("off"), Ok(0));
-        assert_eq!(retention_ns("7d").map(|ns| kept(ns / MS)), Ok("7 d".into()));
-        assert_eq!(retention_ns("36h").map(|ns| kept(ns / MS)), Ok("1 d 12 h".into()));
-        assert_eq!(retention_ns("90s").map(|ns| kept(ns / MS)), Ok("1 min 30 s".into()));
+        assert_eq!(retention_ns("7d"), Ok(7 * 86_400_000 * MS));
+        assert_eq!(retention_ns("90s"), Ok(90_000 * MS));
         assert!(retention_ns("soon").is_err() && retention_ns("999999999999d").is_err());
     }
 }

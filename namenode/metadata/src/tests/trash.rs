@@ -11,7 +11,7 @@ use cairn_proto::fs::{
 };
 
 use super::*;
-use crate::trash::expiry::due;
+use crate::trash::expiry::expired;
 
 const KEEP: i64 = 1_000_000;
 
@@ -59,7 +59,7 @@ impl TestCluster {
     }
 
     fn due(&self) -> Option<u64> {
-        self.view(|view| due(view, self.time_ns, 0).unwrap())
+        self.view(|view| expired(view, self.time_ns, 0).unwrap()).first().copied()
     }
 }
 
@@ -175,7 +175,7 @@ fn trash_purges_an_expired_item_once_and_in_steps() {
     assert_eq!(cluster.purge(big, true).unwrap(), TrashPurged { names: 0, end: true }, "not yet");
     cluster.time_ns += 100;
     assert_eq!(cluster.due(), Some(big));
-    assert_eq!(cluster.view(|view| due(view, cluster.time_ns + KEEP, big).unwrap()), Some(young));
+    assert_eq!(cluster.view(|view| expired(view, cluster.time_ns + KEEP, big).unwrap()), [young]);
     let first = cluster.purge(big, true).unwrap();
     assert!(!first.end && first.names == 1024, "{first:?}");
     assert_eq!(code(cluster.restore(big, None, false)), ErrorCode::NotFound);

@@ -104,13 +104,9 @@ pub(super) fn item_after(view: &dyn View, after: u64) -> Result<Option<(u64, Tra
     Ok(found)
 }
 
-/// Returns the next expired item with a number above `after`, if there is one. Numbers only grow and time
-/// never runs backwards in the log, so the first item is the oldest.
-pub fn due(view: &dyn View, now_ns: i64, after: u64) -> Result<Option<u64>, StoreError> {
-    Ok(expired(view, now_ns, after)?.first().copied())
-}
-
-fn expired(view: &dyn View, now_ns: i64, after: u64) -> Result<Vec<u64>, StoreError> {
+/// Returns the next expired items with numbers above `after`. Numbers only grow and time never runs backwards in the log,
+/// so the first item is the oldest.
+pub(crate) fn expired(view: &dyn View, now_ns: i64, after: u64) -> Result<Vec<u64>, StoreError> {
     let (meta, mut items) = (records::meta(view)?.unwrap_or_default(), Vec::new());
     visit(view, after, |item, record| {
         let is_due = is_due(&meta, record, now_ns, false);
