@@ -29,6 +29,8 @@ mod run;
 pub mod store;
 
 #[cfg(test)]
+mod replay_tests;
+#[cfg(test)]
 mod tests;
 
 pub use authority::{enroll_restored, is_founded, reissue_expired, reissue_moved};
