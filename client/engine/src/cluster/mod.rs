@@ -161,18 +161,6 @@ impl Cluster {
         self.client.open_files.dirty().is_empty() && !self.client.namespace.delegations.has_pending()
     }
 
-    /// The name of [`Cluster::flush`] in the first release.
-    #[deprecated(note = "renamed to `flush`")]
-    pub async fn settle(&self) -> Result<()> {
-        self.flush().await
-    }
-
-    /// The name of [`Cluster::is_flushed`] in the first release.
-    #[deprecated(note = "renamed to `is_flushed`")]
-    pub fn is_settled(&self) -> bool {
-        self.is_flushed()
-    }
-
     /// Waits until all delegated operations are applied. Each loss is reported once.
     pub async fn sync_names(&self) -> Result<()> {
         self.client.namespace.delegations.flush_all().await
@@ -279,7 +267,7 @@ impl Cluster {
         self.client.channel.assume_user(user);
     }
 
-    /// Returns the latest known content of a file; `None`: the namenodes do not tell its changes apart.
+    /// Returns the latest known content of a file; `None`: it has a tail, in which it changes unseen.
     pub fn content_mark(&self, file: &File) -> Option<file::content_mark::ContentMark> {
         file.content_mark()
     }
@@ -422,8 +410,7 @@ impl Cluster {
         self.set_datanodes(ask).await.map(drop)
     }
 
-    /// Takes several datanodes out of service, or back in: all of them, or none. Returns those that were changed; none if
-    /// the leader is of an earlier version, which has changed `node` alone.
+    /// Takes several datanodes out of service, or back in: all of them, or none. Returns those that were changed.
     pub async fn set_datanodes(&self, ask: control::SetDatanodeRequest) -> Result<Vec<u32>> {
         let ask = &ask;
         let call = |mut stub: RpcClient| async move { stub.set_datanode(ask.clone()).await };

@@ -1,7 +1,7 @@
 //! The typed operations on the namespace: each one query or one mutation.
 
 use bytes::Bytes;
-use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2, MAX_LAYOUT_PAGE, MAX_NAME, SETTINGS, SNAPSHOT_RENAMES};
+use cairn_proto::limits::{MAX_LAYOUT_PAGE, MAX_NAME};
 use cairn_proto::sort::SharedSort;
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
@@ -236,7 +236,7 @@ impl Cluster {
 
     /// Returns whether the cluster has reached a feature level of `cairn_proto::limits`.
     pub fn has_feature_level(&self, level: u32) -> BoxFuture<'_, bool> {
-        Box::pin(async move { self.client().channel.supports_now(level).await })
+        Box::pin(async move { self.client().channel.has_feature_level(level).await })
     }
 
     /// Returns the cluster's capacity and totals.
@@ -266,9 +266,8 @@ impl Cluster {
             .map(|list| list.settings)
     }
 
-    /// Changes a setting of the running cluster. `NotSupported`: not all namenodes know settings yet.
+    /// Changes a setting of the running cluster.
     pub async fn change_setting(&self, cred: &fs::Cred, ask: fs::ChangeSetting) -> Result<()> {
-        self.client().channel.require(SETTINGS).await?;
         self.mutate(cred, Mutate::ChangeSetting(ask)).await.map(drop)
     }
 
@@ -295,30 +294,21 @@ impl Cluster {
         }
     }
 
-    /// Returns the busiest users and clients, at most `limit` of each; 0: as many as the leader lists. `NotSupported`: the leader
-    /// is of version 0.1.0.
+    /// Returns the busiest users and clients, at most `limit` of each; 0: as many as the leader lists.
     pub async fn traffic(&self, limit: u32) -> Result<fs::TrafficList> {
-        match self.query(&fs::Cred::root(), Ask::ListTraffic(fs::ListTraffic { limit })).await {
-            Err(error) if error.code == ErrorCode::Malformed => {
-                Err(ErrorCode::NotSupported
-                    .because("the leader does not count traffic; upgrade the namenodes"))
-            }
-            answer => extract!(answer?, Answered::Traffic, "traffic"),
-        }
+        let ask = Ask::ListTraffic(fs::ListTraffic { limit });
+        extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Traffic, "traffic")
     }
 
     /// Returns the limits of all users who have one.
     pub async fn user_limits(&self) -> Result<Vec<fs::UserLimit>> {
-        match self.query(&fs::Cred::root(), Ask::ListUserLimits(fs::ListUserLimits {})).await {
-            // A leader of version 0.1.0 does not know the query.
-            Err(error) if error.code == ErrorCode::Malformed => Ok(Vec::new()),
-            answer => extract!(answer?, Answered::UserLimits, "limits").map(|list| list.limits),
-        }
+        let ask = Ask::ListUserLimits(fs::ListUserLimits {});
+        extract!(self.query(&fs::Cred::root(), ask).await?, Answered::UserLimits, "limits")
+            .map(|list| list.limits)
     }
 
-    /// Sets, changes or ends the limit of a user. `NotSupported`: not all namenodes know limits yet.
+    /// Sets, changes or ends the limit of a user.
     pub async fn set_user_limit(&self, cred: &fs::Cred, ask: fs::SetUserLimit) -> Result<()> {
-        self.client().channel.require(LEVEL_0_2).await?;
         self.mutate(cred, Mutate::SetUserLimit(ask)).await.map(drop)
     }
 
@@ -328,7 +318,7 @@ impl Cluster {
     }
 
     /// Returns the space and inodes used below a directory, and the quotas that apply to it. The path `..` from the
-    /// number of a file leads to its accounting directory; older namenodes answer `NotDirectory`.
+    /// number of a file leads to its accounting directory.
     pub async fn usage(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::Usage> {
         let ask = Ask::Usage(fs::GetUsage { at: Some(at) });
         extract!(self.query(cred, ask).await?, Answered::Usage, "usage")
@@ -347,11 +337,6 @@ impl Cluster {
 
     /// As [`Cluster::discard`], but a directory stays, with the error `IsDirectory`.
     pub async fn discard_file(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::TrashItem> {
-        if !self.client().channel.supports_now(FILE_DISCARDS).await
-            && self.stat(cred, at.clone(), false).await?.kind() == fs::FileKind::Directory
-        {
-            return Err(ErrorCode::IsDirectory.because(cairn_proto::path::shown(&at.path)));
-        }
         let ask = fs::MoveToTrash { at: Some(at), no_directory: true };
         extract!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
     }
@@ -421,14 +406,12 @@ impl Cluster {
         name: Bytes,
         new_name: Bytes,
     ) -> Result<fs::SnapshotInfo> {
-        self.client().channel.require(SNAPSHOT_RENAMES).await?;
         let ask = fs::RenameSnapshot { at: Some(at), name, new_name };
         extract!(self.mutate(cred, Mutate::RenameSnapshot(ask)).await?, Outcome::Snapshot, "rename snapshot")
     }
 
     /// Locks a snapshot, or breaks its lock.
     pub async fn lock_snapshot(&self, cred: &fs::Cred, ask: fs::LockSnapshot) -> Result<fs::SnapshotInfo> {
-        self.client().channel.require(cairn_proto::limits::LEVEL_0_5).await?;
         extract!(self.mutate(cred, Mutate::LockSnapshot(ask)).await?, Outcome::Snapshot, "lock snapshot")
     }
 

@@ -1,6 +1,5 @@
 //! The quotas of users and groups.
 
-use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::{Result, fs};
 use futures::future::BoxFuture;
 
@@ -11,15 +10,13 @@ use crate::quota::{Holder, max_size_after};
 use crate::types::messages::extract;
 
 impl Cluster {
-    /// Sets, changes or ends the limits of a user or a group. `NotSupported`: not all namenodes know them yet.
+    /// Sets, changes or ends the limits of a user or a group.
     pub async fn set_owner_quota(&self, cred: &fs::Cred, ask: fs::SetOwnerQuota) -> Result<()> {
-        self.client.channel.require(LEVEL_0_6).await?;
         self.mutate(cred, fs::mutation::Op::SetOwnerQuota(ask)).await.map(drop)
     }
 
-    /// Returns the usage and the limits of some owners, or one page of all. `NotSupported`: they are not counted yet.
+    /// Returns the usage and the limits of some owners, or one page of all.
     pub async fn list_owners(&self, cred: &fs::Cred, ask: fs::ListOwners) -> Result<fs::OwnerList> {
-        self.client.channel.require(LEVEL_0_6).await?;
         let answer = self.query(cred, fs::query::Op::ListOwners(ask)).await?;
         extract!(answer, fs::answer::Result::Owners, "list owners")
     }

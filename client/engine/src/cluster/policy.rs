@@ -1,6 +1,5 @@
 //! Sets and queries the policies of files and directories.
 
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::policy::Policy;
 use cairn_proto::protection::Protection;
 use cairn_proto::{ErrorCode, Result, fs};
@@ -23,7 +22,7 @@ impl Cluster {
     }
 
     /// Sets the replication and the erasure coding (`cairn_proto::coding`; 0: none) of a file, or of what is created in a
-    /// directory. Storage classes and aging stay. Older namenodes refuse directories.
+    /// directory. Storage classes and aging stay.
     pub async fn set_policy(
         &self,
         cred: &fs::Cred,
@@ -44,28 +43,18 @@ impl Cluster {
         at: fs::NodeRef,
         policy: Policy,
     ) -> Result<fs::Attr> {
-        self.check_supported(policy).await?;
+        check_tiering(policy)?;
         self.change_policy(cred, request(at, policy)).await
     }
 
-    /// Gives a copy the policy of its original, also if this cluster lacks the storage classes. Below feature level 12 it
-    /// gets only the protection.
+    /// Gives a copy the policy of its original, also if this cluster lacks the storage classes.
     pub fn copy_storage_policy<'a>(
         &'a self,
         cred: &'a fs::Cred,
         at: fs::NodeRef,
-        mut policy: Policy,
+        policy: Policy,
     ) -> BoxFuture<'a, Result<fs::Attr>> {
-        Box::pin(async move {
-            // A failed query must not pass for an old cluster.
-            if policy.tiering().is_some()
-                && !self.client().channel.supports(LEVEL_0_4)
-                && self.fs_stats().await?.feature_level < LEVEL_0_4
-            {
-                policy = policy.tier.protection.into();
-            }
-            self.change_policy(cred, fs::SetReplication { is_copied: true, ..request(at, policy) }).await
-        })
+        self.change_policy(cred, fs::SetReplication { is_copied: true, ..request(at, policy) })
     }
 
     fn change_policy<'a>(
@@ -83,7 +72,7 @@ impl Cluster {
     /// Fails if [`Cluster::set_storage_policy`] would refuse the policy. A create takes any storage class.
     pub fn check_storage_policy(&self, policy: Policy) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            self.check_supported(policy).await?;
+            check_tiering(policy)?;
             if policy.tiering().is_none() {
                 return Ok(());
             }
@@ -92,16 +81,6 @@ impl Cluster {
             let ask = fs::StatFs { inode: 0, check: Some(fs::PolicyCheck { replication, coding, tiering }) };
             self.query(&fs::Cred::root(), fs::query::Op::StatFs(ask)).await.map(drop)
         })
-    }
-
-    async fn check_supported(&self, policy: Policy) -> Result<()> {
-        if policy == Policy::from(policy.tier.protection) {
-            return Ok(());
-        }
-
-        // Older namenodes would ignore the classes and the aging.
-        policy.check().map_err(|cause| ErrorCode::Invalid.because(cause))?;
-        self.client().channel.require(LEVEL_0_4).await
     }
 
     /// Returns the protection of [`Cluster::storage_policy_of_new_file`].
@@ -138,6 +117,14 @@ impl Cluster {
             }
         }
     }
+}
+
+/// Refuses storage classes and aging that no cluster accepts. The leader checks a mere protection.
+fn check_tiering(policy: Policy) -> Result<()> {
+    if policy == Policy::from(policy.tier.protection) {
+        return Ok(());
+    }
+    policy.check().map_err(|cause| ErrorCode::Invalid.because(cause))
 }
 
 fn request(at: fs::NodeRef, policy: Policy) -> fs::SetReplication {

@@ -1,6 +1,5 @@
 //! The names that the trash keeps after `unlink` and `rmdir`. The leader lists, restores and purges them in bounded steps.
 
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::{Result, fs};
 use fs::mutation::Op;
 
@@ -18,10 +17,6 @@ impl Cluster {
         mut names: fs::RemovedNames,
     ) -> Result<fs::RemovalList> {
         let mut all = fs::RemovalList::default();
-        if !self.knows_removed_names().await? {
-            return Ok(all);
-        }
-
         loop {
             let answer = self.query(cred, fs::query::Op::ListRemoved(names.clone())).await?;
             let page = extract!(answer, fs::answer::Result::Removals, "list removed names")?;
@@ -57,10 +52,6 @@ impl Cluster {
         step: impl Fn(fs::RemovedNames) -> Op,
     ) -> Result<fs::RemovedStep> {
         let mut sum = fs::RemovedStep::default();
-        if !self.knows_removed_names().await? {
-            return Ok(sum);
-        }
-
         let all_numbers = std::mem::take(&mut names.numbers);
         let mut numbers = &all_numbers[..];
         loop {
@@ -82,10 +73,5 @@ impl Cluster {
                 return Ok(sum);
             }
         }
-    }
-
-    /// Unlike [`Cluster::has_feature_level`], this fails without an answer: an outage must not pass for an empty trash.
-    async fn knows_removed_names(&self) -> Result<bool> {
-        Ok(self.client().channel.supports(LEVEL_0_4) || self.fs_stats().await?.feature_level >= LEVEL_0_4)
     }
 }

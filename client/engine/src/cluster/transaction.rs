@@ -1,7 +1,6 @@
 //! Mutations that are applied together, and queries that return an extended attribute with others.
 
 use bytes::Bytes;
-use cairn_proto::limits::TRANSACTIONS;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
@@ -12,11 +11,6 @@ use crate::Cluster;
 use crate::types::messages::{extract, malformed};
 
 impl Cluster {
-    /// Returns whether all namenodes know what is in this file.
-    pub async fn supports_transactions(&self) -> bool {
-        self.has_feature_level(TRANSACTIONS).await
-    }
-
     /// Applies mutations in order if every expectation holds: all of them, or none. Returns their outcomes. A file that is
     /// written through this client has to be flushed before.
     pub fn transact<'a>(
@@ -64,19 +58,12 @@ impl Cluster {
         }
     }
 
-    /// As [`Cluster::list`], with the extended attributes and link targets of the first entries: usually of all, and from
-    /// older namenodes of none.
+    /// As [`Cluster::list`], with the extended attributes and link targets of the first entries: usually of all.
     pub async fn list_with_extras(
         &self,
         cred: &fs::Cred,
         list: fs::ListDirectory,
     ) -> Result<(fs::Listing, Vec<fs::EntryExtras>)> {
-        if !self.supports_transactions().await {
-            return Ok((
-                self.list(cred, list.at.unwrap_or_default(), list.after, list.limit).await?,
-                Vec::new(),
-            ));
-        }
         // The query needs a name. Files do not have this attribute, and it costs no read of the store.
         let ask = fs::ListWithXattr { list: Some(list), name: cairn_proto::acl::DEFAULT.into(), all: true };
         match self.query(cred, fs::query::Op::ListWithXattr(ask)).await? {

@@ -39,7 +39,7 @@ impl Mixed {
     }
 }
 
-/// Whether a file with the attributes `now` still has all bytes that it had `then`. Overwrites show from feature level 10 on.
+/// Whether a file with the attributes `now` still has all bytes that it had `then`.
 pub fn is_intact(then: &Attr, now: &Attr) -> bool {
     now.version <= then.version || now.overwrites == then.overwrites && now.size >= then.size
 }

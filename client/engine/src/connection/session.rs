@@ -1,6 +1,6 @@
 //! A client's session with its lease, and the sequence numbers of its mutations.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,10 +24,8 @@ pub(crate) struct Session {
 #[derive(Debug)]
 struct SeqAllocator {
     next: u64,
-    /// The mutations that wait for an answer, and those whose outcomes are kept.
+    /// The mutations that wait for an answer.
     unanswered: BTreeSet<u64>,
-    /// Answered mutations that others may repeat, with the time until which their outcomes are kept.
-    kept: VecDeque<(Instant, u64)>,
     renewed: Instant,
     lease: Duration,
 }
@@ -50,7 +48,6 @@ impl Session {
         let numbers = SeqAllocator {
             next: 1,
             unanswered: BTreeSet::new(),
-            kept: VecDeque::new(),
             renewed: sent,
             lease: Duration::from_millis(SESSION_LEASE_MS),
         };
@@ -99,14 +96,7 @@ impl Session {
 
     /// Returns the highest number such that it and all lower ones are answered.
     pub(crate) fn acked(&self) -> u64 {
-        let mut numbers = self.numbers();
-        let now = Instant::now();
-        while let Some(&(until, seq)) = numbers.kept.front()
-            && until <= now
-        {
-            numbers.kept.pop_front();
-            numbers.unanswered.remove(&seq);
-        }
+        let numbers = self.numbers();
         numbers.unanswered.first().map_or(numbers.next - 1, |lowest| lowest - 1)
     }
 
@@ -177,12 +167,7 @@ impl MutationSeq {
 
 impl Drop for MutationSeq {
     fn drop(&mut self) {
-        let mut numbers = self.session.numbers();
-        if self.call.is_none() {
-            numbers.unanswered.remove(&self.seq);
-        } else {
-            numbers.kept.push_back((Instant::now() + repeated_call::KEEP_TIME, self.seq));
-        }
+        self.session.numbers().unanswered.remove(&self.seq);
     }
 }
 
@@ -204,16 +189,11 @@ mod tests {
         assert_eq!(session.acked(), 3);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn outcomes_of_calls_that_may_be_repeated_are_kept_for_a_while() {
+    #[tokio::test]
+    async fn only_mutations_within_a_repeated_call_have_its_number() {
         let session = Session::new(7, Instant::now());
-        let kept = repeated_call::scope(Some(9), async { session.next_seq() }).await;
-        let other = session.next_seq();
-        assert_eq!((kept.call(), other.call()), (Some(9), None));
-        drop((kept, other));
-        assert_eq!(session.acked(), 0);
-        tokio::time::advance(repeated_call::KEEP_TIME).await;
-        assert_eq!(session.acked(), 2);
+        let within = repeated_call::scope(Some(9), async { session.next_seq() }).await;
+        assert_eq!((within.call(), session.next_seq().call()), (Some(9), None));
     }
 
     #[test]

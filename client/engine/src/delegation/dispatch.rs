@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use cairn_proto::acl::is_list;
 use cairn_proto::fs::{RenameMode, answer, mutation, outcome, query};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, XATTR_OPS};
 use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
 use futures::future::BoxFuture;
@@ -97,10 +96,7 @@ impl Namespace {
                 return Ok(done);
             }
             self.prepare(op, effects, on_return).await?;
-            let delegates = matches!(effects.update, LocalUpdate::Made(_))
-                && cred.uid == 0
-                && self.may_hold_delegations().await;
-            let shared = delegates && self.channel.supports_now(LEVEL_0_2).await;
+            let delegates = matches!(effects.update, LocalUpdate::Made(_)) && cred.uid == 0;
             let session = self.channel.session_in_time().await?;
             let changing = self.delegations.changing.read().await;
             if self.delegations.lock().trees != trees {
@@ -111,7 +107,8 @@ impl Namespace {
             self.delegations.check_complete(op)?;
             let mut sent = op.clone();
             if let mutation::Op::Mkdir(ask) = &mut sent {
-                (ask.delegate, ask.delegate_shared) = (ask.delegate || delegates, shared);
+                ask.delegate |= delegates;
+                ask.delegate_shared = delegates;
             }
             // After a timeout, it may be applied all the same, and move the end of a file.
             let revocations = self.delegations.lock().revocations;
@@ -123,7 +120,7 @@ impl Namespace {
             drop(changing);
             self.record_change(cred, op, effects).await;
             return Ok(match &done {
-                outcome::Result::DelegatedTree(made) if shared => {
+                outcome::Result::DelegatedTree(made) if delegates => {
                     made.directory.map_or(done, outcome::Result::Attr)
                 }
                 _ => done,
@@ -149,11 +146,6 @@ impl Namespace {
                 return Ok(done);
             }
         }
-    }
-
-    /// Returns whether the namenodes know the rules for the delegations of a client with these rights.
-    pub(super) async fn may_hold_delegations(&self) -> bool {
-        self.channel.sole_user().is_none() || self.channel.supports_now(LEVEL_0_3).await
     }
 
     /// Answers a query: locally about delegated directories, else from the namenode.
@@ -346,10 +338,6 @@ impl Namespace {
         on_return: OnReturn,
     ) -> Result<()> {
         let delegations = &self.delegations;
-        if let LocalUpdate::Changed(_) = effects.update {
-            // With this level, the next change of an extended attribute is local.
-            self.channel.supports_now(XATTR_OPS).await;
-        }
         if let mutation::Op::Rename(ask) = op
             && let Some(moved) = delegations.may_replace(ask)
         {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::acl::{ACCESS, DEFAULT};
 use cairn_proto::fs::{DirectoryEntry, FileKind, answer, mutation, outcome, query};
-use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, MAX_LIST_PAGE};
+use cairn_proto::limits::MAX_LIST_PAGE;
 use cairn_proto::path::is_plain_name;
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -88,15 +88,17 @@ impl Namespace {
         };
         // A delegation would be recalled at once, and would have ended all leases in the tree for nothing.
         let Some(around) = around.filter(|around| !self.channel.is_any_shared(around)) else { return };
-        if !self.channel.supports_now(DELEGATED_TREES).await || !self.may_hold_delegations().await {
-            return self.delegations.lock().history.record_rejection(Instant::now());
-        }
-        let shared = self.channel.supports_now(LEVEL_0_2).await;
         let exclusive = timeout(EXCLUSIVE_TIMEOUT, self.delegations.changing.write());
         let Ok(_exclusive) = exclusive.await else { return };
         let began = Instant::now();
         match self
-            .fetch_tree(fs::DelegateTree { inodes: around, shared, or_partial, max_names, only_file: false })
+            .fetch_tree(fs::DelegateTree {
+                inodes: around,
+                shared: true,
+                or_partial,
+                max_names,
+                only_file: false,
+            })
             .await
         {
             Ok(tree) => self.adopt_tree(tree, began).await,

@@ -1,10 +1,9 @@
 //! Mutations that are applied locally.
 
 use bytes::Bytes;
-use cairn_proto::acl::{DEFAULT, is_list};
+use cairn_proto::acl::is_list;
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation, outcome};
-use cairn_proto::inode_rules::{SETGID, new_mtime};
-use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, XATTR_OPS};
+use cairn_proto::inode_rules::new_mtime;
 use cairn_proto::{Result, fs};
 
 use super::effects::{number, place};
@@ -29,7 +28,7 @@ impl Namespace {
     fn apply_permitted(&self, op: &mutation::Op) -> LocalResult {
         use mutation::Op;
         let delegations = &self.delegations;
-        let (now, shared) = (self.clock.now_ns(), self.channel.supports(LEVEL_0_2));
+        let now = self.clock.now_ns();
         match op {
             Op::Create(ask) => {
                 let (directory, name) = place(&ask.at).ok_or(NotLocal)?;
@@ -39,7 +38,7 @@ impl Namespace {
                 }
                 let has_tiering = ask.tiering.is_some_and(|tiering| tiering != fs::Tiering::default());
                 if ask.coding != 0 || ask.prefer_directory || has_tiering {
-                    // The result depends on the feature level.
+                    // The namenode chooses the policy, or refuses it.
                     return Err(NotLocal);
                 }
                 let mut new = new_inode(FileKind::File, ask.mode, ask.uid, ask.gid);
@@ -48,9 +47,9 @@ impl Namespace {
                 let attr = Some(self.create_locally(&ask.at, new, ask.umask, now, op)?);
                 Ok(outcome::Result::Created(fs::Created { attr, ..fs::Created::default() }))
             }
-            Op::Mkdir(ask) if !ask.parents && (shared || ask.mode & SETGID == 0) => {
+            Op::Mkdir(ask) if !ask.parents => {
                 let new = new_inode(FileKind::Directory, ask.mode, ask.uid, ask.gid);
-                let op = Op::Mkdir(fs::Mkdir { delegate: true, delegate_shared: shared, ..ask.clone() });
+                let op = Op::Mkdir(fs::Mkdir { delegate: true, delegate_shared: true, ..ask.clone() });
                 self.create_locally(&ask.at, new, ask.umask, now, &op).map(outcome::Result::Attr)
             }
             Op::Mknod(ask) => {
@@ -76,12 +75,8 @@ impl Namespace {
                 })
             }
             Op::SetAttr(ask) => self.set_attr_locally(ask, now),
-            Op::SetXattr(ask) if &ask.name[..] == DEFAULT && !ask.value.is_empty() && !shared => {
-                Err(NotLocal)
-            }
-            Op::SetXattr(ask) => self.change_xattr_locally(&ask.at, &ask.name, now, |tree, inode| {
-                tree.set_xattr(inode, ask, self.channel.supports(XATTR_OPS), now)
-            }),
+            Op::SetXattr(ask) => self
+                .change_xattr_locally(&ask.at, &ask.name, now, |tree, inode| tree.set_xattr(inode, ask, now)),
             Op::RemoveXattr(ask) => self.change_xattr_locally(&ask.at, &ask.name, now, |tree, inode| {
                 tree.remove_xattr(inode, ask, now)
             }),
@@ -132,13 +127,8 @@ impl Namespace {
         let inode = number(&ask.at).ok_or(NotLocal)?;
         let mut state = self.delegations.lock();
         let kind = state.tree.delegated(inode).ok_or(NotLocal)?.attr().kind();
-        // Earlier namenodes delegate no directory whose entries inherit its group.
-        let special = kind == FileKind::Directory
-            && ask.mode.is_some_and(|mode| mode & SETGID != 0)
-            && !self.channel.supports(LEVEL_0_2);
-        let truncates =
-            ask.size == Some(0) && kind == FileKind::File && self.channel.supports(DELEGATED_TREES);
-        if (ask.size.is_some() && !truncates) || special {
+        let truncates = ask.size == Some(0) && kind == FileKind::File;
+        if ask.size.is_some() && !truncates {
             return Err(NotLocal);
         }
         if truncates {

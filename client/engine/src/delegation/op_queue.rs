@@ -311,7 +311,7 @@ impl State {
             next.mark(standing);
             batch.push(next);
             if standing == (Standing::Late { lapse: 0 }) {
-                // Below feature level 14, the namenodes would go on after its rejection.
+                // Without the number of a lapse, the namenodes would go on after its rejection.
                 break;
             }
         }

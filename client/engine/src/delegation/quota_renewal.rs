@@ -8,17 +8,15 @@
 //! while this client has no share that could be recalled.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_proto::fs::{self, mutation::Op};
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4, MAX_CLOSED_INODES};
+use cairn_proto::limits::MAX_CLOSED_INODES;
 use cairn_proto::{ErrorCode, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::local_namespace::LocalError;
-use super::op_queue::Ops;
 use super::{Delegations, Namespace, commit_each};
 use crate::connection::session::Session;
 use crate::quota::{Need, QuotaClaim, Renewal, Reservation, Share};
@@ -78,10 +76,7 @@ impl Namespace {
         requester: Requester<'_>,
         need: Option<Need>,
     ) -> Result<()> {
-        // Below that level, no write takes from a share, and a commit can wait for its recall.
-        if self.channel.supports(LEVEL_0_3) {
-            self.commit_below(reservation.quota).await?;
-        }
+        self.commit_below(reservation.quota).await?;
 
         let is_delegated = self.delegations.lock().tree.has_directory_below(reservation.quota);
         let least =
@@ -250,13 +245,7 @@ impl Namespace {
             claims,
             new_claim,
         };
-        let granted = if self.channel.supports(LEVEL_0_4) {
-            // A portion may be left from before the upgrade.
-            self.change_portion(reservation, None).await?;
-            self.reserve_quota(&session, requester.cred, request).await?
-        } else {
-            self.reserve_below_level_12(reservation, &session, requester.cred, request).await?
-        };
+        let granted = self.reserve_quota(&session, requester.cred, request).await?;
 
         reservation.balance().end_renewal(granted, Instant::now());
         if granted.is_some_and(|granted| granted.bytes > 0) {
@@ -275,38 +264,5 @@ impl Namespace {
         let outcome = self.channel.mutate_in(session, cred, Op::ReserveQuota(request)).await?;
         let granted = extract!(outcome, fs::outcome::Result::Portion, "reserving room")?;
         Ok(granted.is_held.then_some(Share { names: names.and(Some(granted.names)), bytes: granted.bytes }))
-    }
-
-    /// Gets the bytes and the names of a share with a message for each. Below level 11, it has no bytes.
-    async fn reserve_below_level_12(
-        &self,
-        reservation: &Reservation,
-        session: &Arc<Session>,
-        cred: &fs::Cred,
-        mut request: fs::ReserveQuota,
-    ) -> Result<Option<Share>> {
-        let least_names = request.names.take();
-        let least_bytes = request.needed;
-        let for_writes = match self.channel.supports(LEVEL_0_3) {
-            true => self.reserve_quota(session, cred, request).await?,
-            false => None,
-        };
-        let bytes = for_writes.map_or(0, |share| share.bytes);
-        let names = self.change_portion(reservation, least_names.filter(|_| bytes >= least_bytes)).await?;
-        Ok((names.is_some() || for_writes.is_some()).then_some(Share { names, bytes }))
-    }
-
-    /// Replaces the portion by one with at least so many names, or by none. Returns its names.
-    async fn change_portion(&self, reservation: &Reservation, least: Option<u64>) -> Result<Option<u64>> {
-        let had_portion = reservation.has_portion.fetch_or(least.is_some(), Ordering::Relaxed);
-        if !(had_portion || least.is_some()) || !self.delegations.has_session() {
-            return Ok(None);
-        }
-        let ask =
-            fs::ChangePortion { quota: reservation.quota, renew: least.is_some(), names: least.unwrap_or(0) };
-        let outcome = self.delegations.perform(Ops::single(0, Op::ChangePortion(ask))).await?;
-        let granted = extract!(outcome, fs::outcome::Result::Portion, "reserving names")?;
-        reservation.has_portion.store(granted.is_held, Ordering::Relaxed);
-        Ok(granted.is_held.then_some(granted.names))
     }
 }

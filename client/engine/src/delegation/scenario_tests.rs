@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::acl::ACCESS;
-use cairn_proto::limits::XATTR_OPS;
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 use futures::TryStreamExt;
 
@@ -138,7 +137,6 @@ fn lists() -> [Vec<u8>; 2] {
 #[tokio::test]
 async fn programs_that_copy_lists_and_attributes_keep_the_directory() {
     let test = TestClient::new().await;
-    test.group.upgrade(XATTR_OPS);
     let cluster = &test.cluster;
     let inode = test.write(at(test.own, "f"), "content").await.inode();
     let [plain, longer] = lists();
@@ -148,7 +146,6 @@ async fn programs_that_copy_lists_and_attributes_keep_the_directory() {
     assert_eq!(cluster.stat(&fs::Cred::root(), at(inode, ""), false).await.unwrap().mode, 0o640);
     assert_eq!(cluster.list_xattr(&fs::Cred::root(), at(inode, "")).await.unwrap(), [] as [Bytes; 0]);
     assert_eq!(test.group.seen().len(), received, "the leader has received no mutation");
-    // The inode numbers were reserved before the upgrade, so this queries the feature level.
     cluster.set_xattr(&fs::Cred::root(), setting(inode, b"user.first", b"1")).await.unwrap();
     let other = test.write(at(test.own, "g"), "content").await.inode();
     cluster.set_xattr(&fs::Cred::root(), setting(other, b"user.colour", b"red")).await.unwrap();
@@ -174,26 +171,6 @@ async fn programs_that_copy_lists_and_attributes_keep_the_directory() {
         "1"
     );
     assert_eq!(other_client.stat(&fs::Cred::root(), at(inode, ""), false).await.unwrap().mode, 0o640);
-}
-
-#[tokio::test]
-async fn attributes_are_sent_one_by_one_to_namenodes_of_the_first_release() {
-    let test = TestClient::new().await;
-    let cluster = &test.cluster;
-    let inode = test.write(at(test.own, "f"), "content").await.inode();
-    let [plain, longer] = lists();
-    cluster.set_xattr(&fs::Cred::root(), setting(inode, ACCESS, &plain)).await.unwrap();
-    cluster.set_xattr(&fs::Cred::root(), setting(inode, b"user.colour", b"red")).await.unwrap();
-    assert!(cluster.client().namespace.delegations.defers(inode), "neither ends the delegation");
-    assert_eq!(
-        cluster.get_xattr(&fs::Cred::root(), at(inode, ""), "user.colour".into()).await.unwrap(),
-        "red"
-    );
-    cluster.set_xattr(&fs::Cred::root(), setting(inode, ACCESS, &longer)).await.unwrap();
-    assert!(!cluster.client().namespace.delegations.defers(inode));
-    let names = cluster.list_xattr(&fs::Cred::root(), at(inode, "")).await.unwrap();
-    assert_eq!(names, [ACCESS, b"user.colour"]);
-    cluster.flush().await.expect("no operation was rejected");
 }
 
 /// Queries of other users go to the namenode, as all do while the session is not renewed.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::fs::{mutation, outcome};
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::{Result, fs};
 use tokio::time::{Instant, timeout};
 
@@ -122,7 +121,7 @@ impl Namespace {
         let may_ask = delegations.enabled
             && self.delegates_existing
             && self.channel.sole_user().is_none_or(|user| user.uid == file.uid);
-        if !may_ask || !is_wanted() || !self.channel.supports_now(LEVEL_0_3).await {
+        if !may_ask || !is_wanted() {
             return Ok(());
         }
         // An own truncation that is under way could outdate the size in the outcome.

@@ -17,6 +17,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+/// The promised interval of heartbeats: so long that none is due in a test.
+const HEARTBEAT_MS: u32 = 60_000;
+
 /// Contents by chunk.
 pub(crate) type Chunks = Arc<Mutex<BTreeMap<u64, Vec<u8>>>>;
 /// Commit records in the order of their arrival.
@@ -26,9 +29,7 @@ pub(crate) type Commits = Arc<Mutex<Vec<CommitRecord>>>;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum FaultMode {
     Well,
-    /// Is of a version that keeps no commit records.
-    KeepsNoRecords,
-    /// Is of a version that gives no grants.
+    /// Opens chains without a grant.
     GrantsNothing,
     /// Grants no chunk more than so many bytes.
     GrantsUpTo(u64),
@@ -196,12 +197,8 @@ async fn serve(mut stream: TcpStream, node: Datanode) {
                 chunk = open.chunk;
                 chunks.lock().insert(chunk, Vec::new());
                 grant = open.grant.and_then(|asked| answer(asked, 0, now));
-                let opened = ChainOpened {
-                    grant,
-                    commit_records: now != FaultMode::KeepsNoRecords,
-                    tails: now != FaultMode::KeepsNoRecords,
-                    ..ChainOpened::default()
-                };
+                let opened =
+                    ChainOpened { grant, commit_records: true, tails: true, heartbeat_ms: HEARTBEAT_MS };
                 reply(&mut stream, response::Kind::Opened(opened)).await;
             }
             request::Kind::Grant(asked) => {

@@ -13,7 +13,8 @@ use cairn_proto::control::{
     MembershipRequest, MetadataPart, NamenodeMessage, OwnersOverQuota, Reply, ReplyBatch, ScrubReply,
     ScrubRequest, SetDatanodeReply, SetDatanodeRequest, SnapshotMetadataRequest, call, reply,
 };
-use cairn_proto::{ErrorCode, fs};
+use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::{Error, ErrorCode, fs};
 use futures::Stream;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
@@ -58,8 +59,16 @@ struct State {
     statuses: usize,
     /// Every `(session, seq)` that has replaced a reservation.
     renewals: BTreeSet<(u64, u64)>,
-    /// Feature level that the namenodes report.
-    feature_level: u32,
+    /// The feature levels of the next answers, whatever the store says. The last one stays.
+    reported_levels: Vec<u32>,
+    /// The answer to each request for a session.
+    session_refusal: Option<Error>,
+    /// Quotas take no more bytes beyond their limits, not even admitted ones.
+    has_no_overdraft: bool,
+    /// Queries about delegated inodes are answered as their holder's are.
+    shows_delegated: bool,
+    /// The messages that the namenodes have received.
+    batches: Vec<CallBatch>,
     /// The owners that are listed as over their quotas, whatever the store says.
     over_quota: Option<OwnersOverQuota>,
     time_ns: i64,
@@ -89,6 +98,7 @@ impl Group {
             ..Default::default()
         };
         shared.propose(fs::mutation::Op::InitializeCluster(form));
+        shared.propose(fs::mutation::Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: FEATURE_LEVEL }));
         for (index, datanode) in datanodes.iter().enumerate() {
             let register = fs::RegisterDatanode {
                 uuid: format!("uuid{index}"),
@@ -164,11 +174,32 @@ impl Group {
         self.shared.state().available = Some(available);
     }
 
-    /// Raises the feature level; until now the namenodes were of the first release.
-    pub(crate) fn upgrade(&self, feature_level: u32) {
-        self.shared.state().feature_level = feature_level;
-        let raise = fs::RaiseFeatureLevel { level: feature_level };
-        self.shared.propose(fs::mutation::Op::RaiseFeatureLevel(raise));
+    /// Reports these feature levels, one in each answer, and the last one from then on.
+    pub(crate) fn report_levels(&self, levels: &[u32]) {
+        self.shared.state().reported_levels = levels.to_vec();
+    }
+
+    /// Answers each request for a session with this error.
+    pub(crate) fn refuse_sessions(&self, error: Error) {
+        self.shared.state().session_refusal = Some(error);
+    }
+
+    /// Rejects admitted bytes that exceed a quota, as the namenodes do once a user's overdraft has reached its maximum.
+    pub(crate) fn exhaust_overdrafts(&self) {
+        self.shared.state().has_no_overdraft = true;
+    }
+
+    /// Lets `read` see what is stored of delegated inodes, without a recall.
+    pub(crate) async fn despite_delegations<T>(&self, read: impl Future<Output = T>) -> T {
+        self.shared.state().shows_delegated = true;
+        let found = read.await;
+        self.shared.state().shows_delegated = false;
+        found
+    }
+
+    /// Returns the messages of clients since the last call.
+    pub(crate) fn take_batches(&self) -> Vec<CallBatch> {
+        std::mem::take(&mut self.shared.state().batches)
     }
 
     pub(crate) fn set_over_quota(&self, owners: &[fs::OverQuota]) {
@@ -232,9 +263,19 @@ impl Shared {
         let result = match call.kind.unwrap() {
             call::Kind::Query(query) => {
                 let mut answer = store::answer(&self.store, session, &cred, &query);
+                if let Some(fs::answer::Result::Error(error)) = &answer.result
+                    && let Some(conflict) = error.delegation
+                    && self.state().shows_delegated
+                {
+                    answer = store::answer(&self.store, conflict.session, &cred, &query);
+                }
                 if let Some(fs::answer::Result::Fs(stats)) = &mut answer.result {
-                    let state = self.state();
-                    stats.feature_level = state.feature_level;
+                    let mut state = self.state();
+                    stats.feature_level = match state.reported_levels[..] {
+                        [] => stats.feature_level,
+                        [last] => last,
+                        _ => state.reported_levels.remove(0),
+                    };
                     if let Some(available) = state.available {
                         (stats.available, stats.capacity) = (available, 1 << 30);
                     }
@@ -269,6 +310,17 @@ impl Shared {
                 }
                 if let Some(fs::mutation::Op::ReserveQuota(_)) = &op {
                     self.state().renewals.insert((session, write.seq));
+                }
+                if let Some(fs::mutation::Op::OpenSession(_)) = &op
+                    && let Some(refusal) = self.state().session_refusal.clone()
+                {
+                    let error = Some(reply::Result::Error(refusal.into()));
+                    return Reply { id: call.id, result: error, ..Reply::default() };
+                }
+                if let Some(fs::mutation::Op::Commit(commit)) = &mut op
+                    && self.state().has_no_overdraft
+                {
+                    commit.files.iter_mut().for_each(|file| file.is_admitted = false);
                 }
                 if let Some(fs::mutation::Op::Allocate(ask)) = &mut op {
                     if self.state().full {
@@ -322,6 +374,7 @@ impl Server {
             }
             (state.leader, state.addresses[state.leader].clone())
         };
+        shared.state().batches.push(batch.clone());
         let mut replies = Vec::new();
         let mut writes = false;
         for call in batch.calls {

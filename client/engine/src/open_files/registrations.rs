@@ -1,7 +1,7 @@
 //! Registers open files at the namenode, so that an unlink by any client does not delete them.
 //!
-//! The leader remembers a file that is opened by a query. A file in a delegated directory, or in a cluster with
-//! namenodes of an earlier version, is recorded in the log instead: the namenode counts a session's opens of it,
+//! The leader remembers a file that is opened by a query. A file in a delegated directory, or of a session with too
+//! many open files, is recorded in the log instead: the namenode counts a session's opens of it,
 //! and an open waits while a close of the same file is in flight, which would otherwise delete the file under the
 //! new handle. Most files are opened again soon, so a file stays registered for a while after its last close, and
 //! closes are sent in batches. Only a file without names that may count towards a quota is closed at once.

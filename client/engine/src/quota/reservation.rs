@@ -1,7 +1,7 @@
 //! One reservation, as the tasks of a client share it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_proto::fs::FileClaim;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -24,8 +24,6 @@ pub(crate) struct Reservation {
     pub(crate) turn: Arc<RwLock<()>>,
     /// Held by the task that returns it.
     pub(crate) returning: Arc<tokio::sync::Mutex<()>>,
-    /// The leader may have a portion: below feature level 12, the names of a share are a record of their own.
-    pub(crate) has_portion: AtomicBool,
     next_claim: AtomicU64,
     return_due: Arc<Notify>,
 }

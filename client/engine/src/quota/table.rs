@@ -161,10 +161,8 @@ impl Reservations {
         if self.ignores_recalls.load(Ordering::Relaxed) {
             return;
         }
-        let quota = DelegationConflict::reserved_quota(key);
-        let reservation = self.of(quota.unwrap_or(key));
-        reservation.has_portion.fetch_or(quota.is_none(), Ordering::Relaxed);
-        reservation.balance().recall(Instant::now());
+        let Some(quota) = DelegationConflict::reserved_quota(key) else { return };
+        self.of(quota).balance().recall(Instant::now());
         self.return_due.notify_one();
     }
 

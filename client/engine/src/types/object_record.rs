@@ -34,7 +34,7 @@ fn outdated(record: Bytes) -> Bytes {
     if is_outdated(&record) { record } else { [&record[..], b"\n"].concat().into() }
 }
 
-/// Returns the record for a copy of the content of `original`. One from before feature level 11 may be outdated only by
+/// Returns the record for a copy of the content of `original`. One that was stored without `tracked` may be outdated only by
 /// the number of overwrites, which the copy does not share.
 pub fn for_copy(record: Bytes, original: &Attr) -> Bytes {
     let text = String::from_utf8_lossy(&record);

@@ -42,7 +42,7 @@ impl Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Timely,
-    /// Unless it conflicts with what others have done since this lapse. 0: the namenodes number no lapses.
+    /// Unless it conflicts with what others have done since this lapse. 0: the namenodes have recorded no lapse.
     Late {
         lapse: u64,
     },

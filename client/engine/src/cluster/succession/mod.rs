@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::control::SucceedSessionRequest;
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 
 use crate::Cluster;
@@ -71,11 +70,6 @@ impl Cluster {
         }))
     }
 
-    /// Fails unless the cluster can pass this client's locks to a successor.
-    pub async fn check_succession(&self) -> Result<()> {
-        self.client().channel.require(LEVEL_0_2).await
-    }
-
     /// Returns the number of changes in delegated directories so far, and how many of them are applied or lost.
     pub fn delegated_changes(&self) -> (u64, u64) {
         let (_, pending, all) = self.client().namespace.delegations.counts();
@@ -123,7 +117,7 @@ impl Succession {
     /// Returns this client's session, once the leader knows that it has the files open.
     pub async fn session(&self) -> Result<u64> {
         let channel = &self.cluster.client().channel;
-        let session = channel.session_in_time().await?;
+        let session = channel.successor_session().await?;
         // A mutation without effect, whose message brings the report of open files.
         channel
             .mutate_in(&session, &fs::Cred::root(), fs::mutation::Op::Close(fs::CloseInodes::default()))
@@ -132,13 +126,9 @@ impl Succession {
     }
 
     /// Ends sessions whose clients have ended, and waits until their synced writes are committed. Returns the sessions whose
-    /// locks `successor` has now: not those that had expired before. Those of another certificate are left to expire, and
-    /// so are all below feature level 10.
+    /// locks `successor` has now: not those that had expired before. Those of another certificate are left to expire.
     pub async fn take_over(&self, successor: u64, predecessors: &[u64]) -> Result<Vec<u64>> {
         let (channel, mut inherited) = (&self.cluster.client().channel, Vec::new());
-        if channel.stats().await?.feature_level < LEVEL_0_2 {
-            return Ok(inherited);
-        }
         for &session in predecessors {
             let ask = SucceedSessionRequest { session, successor };
             let call = |mut stub: RpcClient| async move { stub.succeed_session(ask).await };

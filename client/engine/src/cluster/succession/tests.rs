@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
+use cairn_proto::limits::MIN_FEATURE_LEVEL;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result, fs};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -158,11 +158,10 @@ struct World {
 }
 
 impl World {
-    async fn new(level: u32, program: Program) -> Arc<World> {
+    async fn new(program: Program) -> Arc<World> {
         let datanode = Datanode::start(FaultMode::Well).await;
         datanode.sealed.store(true, Ordering::Relaxed);
         let group = Group::start(1, std::slice::from_ref(&datanode)).await;
-        group.upgrade(level);
         Arc::new(World {
             group,
             datanode,
@@ -268,8 +267,7 @@ async fn programs_notice_no_crash_and_no_crash_of_a_replay() {
     for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
         let mut random = StdRng::seed_from_u64(seed);
         let (program, expected) = program(&mut random);
-        let level = [FEATURE_LEVEL, LEVEL_0_2][seed as usize % 2];
-        let (world, mut memory) = (World::new(level, program).await, new_memory());
+        let (world, mut memory) = (World::new(program).await, new_memory());
         let failed = |error| panic!("seed {seed}, step {:?}: {error}", world.answered);
         while world.answered.load(Ordering::SeqCst) < world.program.len() {
             let most = if random.random() { 40 } else { 300 };
@@ -288,7 +286,7 @@ async fn a_committed_write_is_not_replayed_over_that_of_another_client() {
     let program = on_one_file([Step::Recall, Step::Write(0, "first".into()), Step::Close]);
     let mut overwritten = 0;
     for writes in (0..).step_by(2) {
-        let world = World::new(FEATURE_LEVEL, program.clone()).await;
+        let world = World::new(program.clone()).await;
         let memory = world.run(new_memory(), writes).await.unwrap();
         let answered = world.answered.load(Ordering::SeqCst);
         if answered == program.len() - 1 && world.files().await["d/f"] == b"first" {
@@ -309,7 +307,7 @@ async fn a_committed_write_is_not_replayed_over_that_of_another_client() {
 #[tokio::test]
 async fn a_repeated_request_does_not_undo_the_write_of_another_client() {
     for step in [Step::Rewrite, Step::Truncate(0), Step::Truncate(2), Step::Write(0, "first".into())] {
-        let world = World::new(FEATURE_LEVEL, on_one_file([Step::Recall])).await;
+        let world = World::new(on_one_file([Step::Recall])).await;
         let memory = Memory::with(new_memory());
         let first = Box::pin(world.serve(Arc::clone(&memory))).await.unwrap();
         let _unanswered = first.begin_request(9);
@@ -332,7 +330,7 @@ async fn a_repeated_request_does_not_grow_a_delegated_file_again() {
     let mut truncated = 0;
     // Only a few of these crashes fall between the allocation and its answer.
     for writes in 0.. {
-        let world = World::new(FEATURE_LEVEL, program.clone()).await;
+        let world = World::new(program.clone()).await;
         let memory = world.run(new_memory(), writes).await.unwrap();
         let answered = world.answered.swap(program.len(), Ordering::SeqCst);
         let successor = Box::pin(world.serve(Memory::with(memory))).await.unwrap();
@@ -371,7 +369,7 @@ async fn the_result_of_a_range_counts_all_its_steps() {
 async fn a_replay_on_full_disks_waits_for_space() {
     let write = |data: &'static str| Step::Write(0, data.into());
     let steps = [Step::Sync, write("synced"), Step::Sync, write("latest"), Step::Rename("d/g".into())];
-    let world = World::new(FEATURE_LEVEL, on_one_file(steps)).await;
+    let world = World::new(on_one_file(steps)).await;
     let log = ReplayLog::open(Memory::with(world.run(new_memory(), usize::MAX).await.unwrap()));
     world.group.fill(true);
     let cluster = world.connect().await.unwrap();
@@ -390,18 +388,26 @@ async fn a_replay_on_full_disks_waits_for_space() {
 #[tokio::test]
 async fn commit_records_do_not_undo_replayed_writes() {
     let write = |data: &'static str| Step::Write(0, data.into());
-    let world =
-        World::new(FEATURE_LEVEL, on_one_file([Step::Sync, write("synced"), Step::Sync, write("latest")]))
-            .await;
+    let world = World::new(on_one_file([Step::Sync, write("synced"), Step::Sync, write("latest")])).await;
     let memory = world.run(new_memory(), usize::MAX).await.unwrap();
     world.run(memory, usize::MAX).await.unwrap();
     assert_eq!(world.files().await["d/f"], b"latest");
 }
 
 #[tokio::test]
+async fn a_successor_stores_acknowledged_writes_in_a_cluster_that_is_too_old() {
+    let world = World::new(on_one_file([Step::Write(0, "unsynced".into())])).await;
+    let memory = world.run(new_memory(), usize::MAX).await.unwrap();
+    world.group.report_levels(&[MIN_FEATURE_LEVEL - 1]);
+
+    world.run(memory, usize::MAX).await.unwrap();
+    assert_eq!(world.files().await["d/f"], b"unsynced");
+}
+
+#[tokio::test]
 async fn writers_wait_for_commits_when_the_log_is_full() {
     let data: Bytes = (0..4 * ReplayLog::MIN_BYTES).map(|at| (at % 251) as u8).collect();
-    let world = World::new(FEATURE_LEVEL, on_one_file([Step::Write(0, data.clone())])).await;
+    let world = World::new(on_one_file([Step::Write(0, data.clone())])).await;
     let memory = world.run(new_memory(), usize::MAX).await.unwrap();
     world.run(memory, usize::MAX).await.unwrap();
     assert!(world.files().await["d/f"] == data);
@@ -416,7 +422,7 @@ async fn changes_that_cannot_be_replayed_become_losses() {
             Step::Write(0, "new".into()),
             Step::Write(3, "MORE".into()),
         ];
-        let world = World::new(FEATURE_LEVEL, on_one_file(steps)).await;
+        let world = World::new(on_one_file(steps)).await;
         let mut memory = world.run(new_memory(), usize::MAX).await.unwrap();
         match (fault, memory.windows(4).position(|bytes| bytes == b"MORE").unwrap()) {
             ("expiry", _) => world.end_session(),

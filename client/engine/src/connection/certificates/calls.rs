@@ -12,7 +12,7 @@ use cairn_proto::control::{AuthorityReply, CertificateReply, GetAuthorityReply};
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Error, ErrorCode, fs};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a namenode to answer, which includes a round of the log.
@@ -123,13 +123,11 @@ impl Namenodes {
         let client = EnrollmentClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         match tokio::time::timeout(CALL_TIMEOUT, call(client)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ErrorCode::NotSupported
-                .because(format!("the namenode {address} is of a version that keeps no authority"))),
             Ok(Err(status)) => {
                 let causes =
                     std::iter::successors(std::error::Error::source(&status), |error| error.source());
                 let mut io_errors = causes.clone().filter_map(|error| error.downcast_ref::<io::Error>());
-                let rejection = io_errors.find(|error| error.kind() == io::ErrorKind::PermissionDenied);
+                let rejection = io_errors.find(|error| TlsFailure::is_rejection(error));
                 let text =
                     causes.clone().last().map_or_else(|| status.message().to_owned(), ToString::to_string);
                 Err(match rejection.map(TlsFailure::of) {

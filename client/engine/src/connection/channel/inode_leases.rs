@@ -14,7 +14,7 @@ use cairn_proto::fs::{
     Attr, Created, FileKind, NodeRef, Outcome, Stat, UpdateAtimes, answer, outcome, query,
 };
 use cairn_proto::path::is_plain_name;
-use cairn_proto::snapshot::{is_inside, is_snapshot_dir, is_whole_snapshot, lease_of};
+use cairn_proto::snapshot::{is_snapshot_dir, is_whole_snapshot, lease_of};
 use cairn_proto::{Error, ErrorCode, path};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -68,19 +68,8 @@ struct Cache {
     loans: Loans,
     /// Invalidations that wait for loans, in order: the number before them, and the time at which the loans lapse.
     held: VecDeque<(u64, Instant)>,
-    snapshot_leases: SnapshotLeases,
     /// Inodes that this client and another one are changing, with the time until which they count as such.
     shared: HashMap<u64, Instant>,
-}
-
-/// What is known of the leases that the leader grants on snapshots.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum SnapshotLeases {
-    /// It may be of version 0.4.0 or older, which grants them and never ends them.
-    #[default]
-    Unproven,
-    /// It has listed details in a snapshot, which those versions do not.
-    Reliable,
 }
 
 /// Returns whether leases cover what `at` leads to. Of `.snapshot` they cover only the names.
@@ -121,11 +110,6 @@ impl Cache {
         if !attr.delegated {
             self.attrs.extend(inodes.lease(attr).map(|lease| (attr.inode, lease)));
         }
-    }
-
-    /// Returns whether the leader will end its lease on what a query has found from this inode.
-    fn can_rely_on(&self, start: u64) -> bool {
-        !is_inside(start) || self.snapshot_leases == SnapshotLeases::Reliable
     }
 
     /// Drops the names and attributes in a snapshot, given the number of its lease.
@@ -194,15 +178,9 @@ impl InodeLeases {
             .collect();
         let is_late = |inode: u64| late.contains(&lease_of(inode));
 
-        if let answer::Result::Listing(listing) = answer
-            && listing.details.first().is_some_and(|details| is_inside(details.inode))
-        {
-            cache.snapshot_leases = SnapshotLeases::Reliable;
-        }
-
         match (op, answer) {
             (query::Op::Stat(ask), answer) => {
-                let Some(at) = ask.at.as_ref().filter(|at| cache.can_rely_on(at.inode)) else { return };
+                let Some(at) = &ask.at else { return };
                 let found = match answer {
                     answer::Result::Attr(attr) => Some(attr),
                     answer::Result::Error(error) if error.code == ErrorCode::NotFound as u32 => None,
@@ -216,8 +194,7 @@ impl InodeLeases {
                 }
             }
             (query::Op::List(ask), answer::Result::Listing(listing)) => {
-                let directory = ask.at.as_ref().map(|at| at.inode);
-                let Some(directory) = directory.filter(|inode| cache.can_rely_on(*inode)) else { return };
+                let Some(directory) = ask.at.as_ref().map(|at| at.inode) else { return };
                 let is_current = !is_late(directory);
                 for entry in &listing.entries {
                     let Some(attr) = &entry.attr else { continue };
@@ -365,7 +342,7 @@ impl InodeLeases {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, InodeDetails, ListDirectory, Listing};
+    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, ListDirectory, Listing};
     use cairn_proto::snapshot::number;
 
     use super::*;
@@ -471,16 +448,12 @@ mod tests {
     }
 
     /// Has the leases learn a listing of directory 1 in a snapshot, in which `a` is inode 7.
-    fn list_snapshot(leases: &InodeLeases, seq: u64, details: Vec<InodeDetails>, invalidation: u64) {
+    fn list_snapshot(leases: &InodeLeases, seq: u64, invalidation: u64) {
         let attr = Some(Attr { inode: number(seq, 7), ..Attr::default() });
         let entries = vec![DirectoryEntry { name: "a".into(), attr }];
         let ask = ListDirectory { at: Some(at(number(seq, 1), "")), ..ListDirectory::default() };
-        let listing = answer::Result::Listing(Listing { entries, details, ..Listing::default() });
+        let listing = answer::Result::Listing(Listing { entries, ..Listing::default() });
         leases.learn(&query::Op::List(ask), &listing, invalidation);
-    }
-
-    fn details(seq: u64) -> Vec<InodeDetails> {
-        vec![InodeDetails { inode: number(seq, 7), ..InodeDetails::default() }]
     }
 
     #[tokio::test(start_paused = true)]
@@ -488,33 +461,23 @@ mod tests {
         let leases = InodeLeases::default();
         let known = |seq| [found(&leases, number(seq, 1), "a"), found(&leases, number(seq, 7), "")];
         leases.renew(Instant::now(), TRUST);
-        list_snapshot(&leases, 3, details(3), 0);
-        list_snapshot(&leases, 4, details(4), 0);
+        list_snapshot(&leases, 3, 0);
+        list_snapshot(&leases, 4, 0);
         assert_eq!(known(3), [Some(number(3, 7)); 2]);
 
         leases.invalidate(&[number(3, 0)], 1);
         assert_eq!((known(3), known(4)), ([None; 2], [Some(number(4, 7)); 2]));
-        list_snapshot(&leases, 3, details(3), 0);
+        list_snapshot(&leases, 3, 0);
         assert_eq!(known(3), [None; 2], "the invalidation has overtaken this answer");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn leases_on_snapshots_are_not_taken_from_a_leader_that_would_never_end_them() {
+    async fn leases_cover_the_names_of_snapshots_but_not_their_directory() {
         let leases = InodeLeases::default();
-        let known = || {
-            leases.renew(Instant::now(), TRUST);
-            leases.learn(&stat(number(0, 1), "s"), &attr(number(3, 1)), 0);
-            list_snapshot(&leases, 3, Vec::new(), 0);
-            [found(&leases, number(0, 1), "s"), found(&leases, number(3, 1), "a")]
-        };
-        assert_eq!(known(), [None; 2]);
-
-        list_snapshot(&leases, 4, details(4), 0);
-        assert_eq!(known(), [Some(number(3, 1)), Some(number(3, 7))]);
+        leases.renew(Instant::now(), TRUST);
+        leases.learn(&stat(number(0, 1), "s"), &attr(number(3, 1)), 0);
+        assert_eq!(found(&leases, number(0, 1), "s"), Some(number(3, 1)));
         assert!(wants_lease(&stat(number(0, 1), "s")) && !wants_lease(&stat(number(0, 1), "")));
-
-        leases.end();
-        assert_eq!(known(), [None; 2], "the next leader may be older");
     }
 
     #[tokio::test(start_paused = true)]

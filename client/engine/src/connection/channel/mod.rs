@@ -24,7 +24,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_host::trace::{RequestId, SpanTimer};
-use cairn_proto::limits::OPEN_BY_QUERY;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
@@ -299,12 +298,9 @@ impl Channel {
     }
 
     /// Keeps a file open for this session until [`Channel::close_file`], whatever happens to its names, and
-    /// returns the layout of its first `length` bytes. `None`: the namenodes are too old, or the session has too
-    /// many open files, so that the open has to be recorded in the log.
+    /// returns the layout of its first `length` bytes. `None`: the session has too many open files, so
+    /// that the open has to be recorded in the log.
     pub(crate) async fn open_file(&self, inode: u64, length: u64) -> Result<Option<fs::Layout>> {
-        if !self.supports_now(OPEN_BY_QUERY).await {
-            return Ok(None);
-        }
         // First the open, then the lease or the query: an invalidation or a report from now on finds the file open.
         self.shared.open_files.open(inode);
         if let Some(Ok(attr)) = self.leased(&by_number(inode)) {

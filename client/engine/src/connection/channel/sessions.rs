@@ -16,10 +16,28 @@ const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for which a listing waits for a session: a new leader answers no mutation for about half of it.
 const OPENING_WAIT: Duration = Duration::from_secs(1);
 
+/// Why a session is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// To begin new work, which needs a feature level that this version serves.
+    Begin,
+    /// To go on with the work of another process. A refusal would lose the changes that it has acknowledged.
+    Succeed,
+}
+
 impl Channel {
     /// Returns the session, opened now if there is none, within the timeout of an operation.
     pub(crate) async fn session_in_time(&self) -> Result<Arc<Session>> {
-        let opened = self.patience().wait(self.patience().deadline(), self.session()).await;
+        self.session_in_time_for(Purpose::Begin).await
+    }
+
+    /// As [`Channel::session_in_time`], at any feature level, for a client that takes over the sessions of another process.
+    pub(crate) async fn successor_session(&self) -> Result<Arc<Session>> {
+        self.session_in_time_for(Purpose::Succeed).await
+    }
+
+    async fn session_in_time_for(&self, purpose: Purpose) -> Result<Arc<Session>> {
+        let opened = self.patience().wait(self.patience().deadline(), self.session_for(purpose)).await;
         opened.ok_or_else(|| self.timeout_error())?
     }
 
@@ -48,6 +66,10 @@ impl Channel {
 
     /// Returns the session, opened now if there is none.
     pub(crate) async fn session(&self) -> Result<Arc<Session>> {
+        self.session_for(Purpose::Begin).await
+    }
+
+    async fn session_for(&self, purpose: Purpose) -> Result<Arc<Session>> {
         if let Some(session) = self.live_session() {
             return Ok(session);
         }
@@ -60,13 +82,8 @@ impl Channel {
         }
         // Also beforehand, so that repeated attempts leave no unused sessions.
         self.check_not_excluded(u64::MAX).await?;
-        let open = fs::OpenSession { client: self.shared.config.name.clone(), ..Default::default() };
-        let op = fs::mutation::Op::OpenSession(open);
-        let (outcome, sent) =
-            self.write(&fs::Cred::root(), None, op, self.shared.config.operation_timeout).await?;
-        let opened = extract!(outcome, fs::outcome::Result::Session, "opening a session")?;
-        self.check_not_excluded(opened.session).await?;
-        let session = Session::new(opened.session, sent);
+        let session = Box::pin(self.open_if_served(purpose)).await?;
+        self.check_not_excluded(session.id()).await?;
         let mut current = self.shared.session();
         if let Some(log) = self.log() {
             log.set_session(session.id());
@@ -76,6 +93,39 @@ impl Channel {
         }
         *current = Some(Arc::clone(&session));
         Ok(session)
+    }
+
+    /// Has the leader open a session, unless its feature level is too low for this version.
+    async fn open_if_served(&self, purpose: Purpose) -> Result<Arc<Session>> {
+        // So repeated attempts add nothing to the log.
+        if purpose == Purpose::Begin && self.was_too_old() {
+            self.check_level().await?;
+        }
+
+        // Both calls travel together. The answer to the first also tells of safe mode, before any change is made locally.
+        let (served, opened) = futures::join!(self.check_level(), self.open());
+        let session = opened?;
+
+        // The level may be that of a leader which was replaced before the session was opened.
+        if purpose == Purpose::Begin
+            && served.is_err()
+            && let Err(error) = self.check_level().await
+        {
+            let close = fs::mutation::Op::CloseSession(fs::CloseSession {});
+            // After an error, the session expires.
+            let _ = self.mutate_in(&session, &fs::Cred::root(), close).await;
+            return Err(error);
+        }
+        Ok(session)
+    }
+
+    async fn open(&self) -> Result<Arc<Session>> {
+        let open = fs::OpenSession { client: self.shared.config.name.clone(), ..Default::default() };
+        let op = fs::mutation::Op::OpenSession(open);
+        let (outcome, sent) =
+            self.write(&fs::Cred::root(), None, op, self.shared.config.operation_timeout).await?;
+        let opened = extract!(outcome, fs::outcome::Result::Session, "opening a session")?;
+        Ok(Session::new(opened.session, sent))
     }
 
     /// Returns whether the current session has not been renewed for half its lease.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use cairn_host::trace::RequestId;
 use cairn_proto::control::{self, Call, CallBatch, ReplyBatch};
 use cairn_proto::fs::{Cred, outcome};
-use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_MESSAGE};
+use cairn_proto::limits::{FEATURE_LEVEL, MAX_BATCH_CALLS, MAX_MESSAGE};
 use cairn_proto::{Cause, Error, ErrorCode, Result};
 use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture, OptionFuture};
@@ -189,6 +189,12 @@ impl StreamTask {
             }
         };
         let mut stub = self.shared.namenodes.dial(&address).await?;
+        // Calls that miss the first message wait until the namenode has accepted the stream.
+        while self.unanswered.len() < MAX_UNANSWERED
+            && let Ok(pending) = self.queue.try_recv()
+        {
+            self.accept(pending);
+        }
         self.outbox = self.unanswered.keys().copied().collect();
         for flight in self.unanswered.values_mut() {
             if flight.sent.take().is_some() {
@@ -208,8 +214,12 @@ impl StreamTask {
         (self.owes_acknowledgement, self.acknowledge_at) = (false, None);
         let (outgoing, batches) = mpsc::channel(MAX_QUEUED_BATCHES);
         // Queue the first message now: a namenode may wait for it before it accepts the stream.
-        let first =
-            CallBatch { client: self.shared.config.name.clone(), reports_uncommitted: true, ..self.batch() };
+        let first = CallBatch {
+            client: self.shared.config.name.clone(),
+            reports_uncommitted: true,
+            feature_level: FEATURE_LEVEL,
+            ..self.batch()
+        };
         if outgoing.try_send(first).is_err() {
             return Err(ErrorCode::Unavailable.because("the client stream ended at once"));
         }
@@ -387,6 +397,7 @@ impl StreamTask {
             released,
             uncommitted,
             reports_uncommitted: false,
+            feature_level: 0,
             open_files,
             invalidated,
             client: String::new(),

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use cairn_proto::limits::{FEATURE_LEVEL, MIN_FEATURE_LEVEL};
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 
 use crate::fake::{Group, at};
 use crate::{Cluster, Config, Result};
+
+const TOO_OLD: u32 = MIN_FEATURE_LEVEL - 1;
 
 async fn mkdir(cluster: &Cluster, name: &str) -> Result<fs::Attr> {
     let ask = fs::Mkdir { at: Some(at(ROOT_INODE, name)), mode: 0o755, ..Default::default() };
@@ -122,11 +125,70 @@ async fn a_session_is_given_up_only_when_the_log_says_so() {
 #[tokio::test]
 async fn a_cancelled_open_leaves_its_file_closed() {
     let group = crate::fake::Group::start(1, &[]).await;
-    group.upgrade(cairn_proto::limits::FEATURE_LEVEL);
     let cluster = group.client().await;
     let channel = &cluster.client().channel;
-    channel.stats().await.unwrap();
     assert!(futures::FutureExt::now_or_never(channel.open_file(7, 0)).is_none());
     assert!(channel.shared.open_files.has_unreported());
     assert!(channel.shared.open_files.report(u64::MAX).unwrap().open.is_empty());
+}
+
+#[tokio::test]
+async fn one_message_opens_the_session_and_exchanges_the_feature_levels() {
+    let group = Group::start(1, &[]).await;
+    group.report_levels(&[MIN_FEATURE_LEVEL]);
+    let cluster = group.client().await;
+    cluster.open_session().await.unwrap();
+
+    let batches = group.take_batches();
+    let first = &batches[0];
+    assert_eq!((first.feature_level, first.reports_uncommitted), (FEATURE_LEVEL, true));
+    let calls: usize = batches.iter().filter(|batch| batch.session == 0).map(|batch| batch.calls.len()).sum();
+    assert_eq!((first.calls.len(), calls), (2, 2));
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_too_old_answers_queries_and_gets_no_session_until_it_is_finalized() {
+    let group = Group::start(1, &[]).await;
+    group.report_levels(&[TOO_OLD]);
+    let cluster = group.client().await;
+
+    let error = mkdir(&cluster, "d").await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::UnsupportedVersion);
+    for part in [&format!("level {TOO_OLD}"), env!("CARGO_PKG_VERSION"), "cairn admin finalize-upgrade"] {
+        assert!(error.detail.contains(part), "{error}");
+    }
+    assert!(cluster.all_sessions().await.unwrap().is_empty());
+    cluster.status().await.unwrap();
+
+    let mutations = group.seen();
+    assert_eq!(mkdir(&cluster, "d").await.unwrap_err(), error);
+    assert_eq!(group.seen(), mutations, "a further attempt opens no session");
+
+    group.report_levels(&[MIN_FEATURE_LEVEL]);
+    mkdir(&cluster, "d").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_level_that_rises_while_the_session_is_opened_refuses_nothing() {
+    let group = Group::start(1, &[]).await;
+    group.report_levels(&[TOO_OLD, MIN_FEATURE_LEVEL]);
+    mkdir(&group.client().await, "d").await.unwrap();
+}
+
+#[tokio::test]
+async fn an_existing_session_goes_on_at_any_level() {
+    let (group, cluster) = with_session(1).await;
+    group.report_levels(&[TOO_OLD]);
+    assert_eq!(cluster.fs_stats().await.unwrap().feature_level, TOO_OLD);
+    mkdir(&cluster, "after").await.unwrap();
+    cluster.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_leaders_refusal_of_a_session_reaches_the_caller_without_a_retry() {
+    let group = Group::start(1, &[]).await;
+    let refusal = ErrorCode::UnsupportedVersion.because("this client is too old");
+    group.refuse_sessions(refusal.clone());
+    assert_eq!(mkdir(&group.client().await, "d").await.unwrap_err(), refusal);
+    assert_eq!(group.seen().len(), 1);
 }

@@ -59,6 +59,5 @@ fn causes(error: &dyn std::error::Error) -> impl Iterator<Item = &(dyn std::erro
 /// Returns whether one side rejects the other for good, so that a retry would not help.
 pub(super) fn is_rejection(status: &Status) -> bool {
     let mut io_errors = causes(status).filter_map(|error| error.downcast_ref::<io::Error>());
-    status.code() == Code::PermissionDenied
-        || io_errors.any(|error| error.kind() == ErrorKind::PermissionDenied)
+    status.code() == Code::PermissionDenied || io_errors.any(TlsFailure::is_rejection)
 }

@@ -59,7 +59,7 @@ impl Lot {
         }
     }
 
-    /// Records that a head has answered without it, as one of version 0.5.0 always does.
+    /// Records that a head has answered without it.
     pub(super) fn leave(&mut self, node: u32, now: Instant) {
         self.verdicts.insert(node, Verdict { may_stay: false, until: now + ABSENCE });
     }

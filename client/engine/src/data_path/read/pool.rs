@@ -124,8 +124,7 @@ impl Pool {
         self.stat_replica(replica, chunk, false).await
     }
 
-    /// As [`Pool::stat`], once the datanode has synced its replica. A datanode of the first release does not wait
-    /// for that, and reports so in `synced`.
+    /// As [`Pool::stat`], once the datanode has synced its replica.
     pub(crate) async fn sync(&self, replica: &fs::ReplicaInfo, chunk: u64) -> Result<StatReplicaReply> {
         self.stat_replica(replica, chunk, true).await
     }
@@ -253,7 +252,7 @@ impl Pool {
         first_byte: &OnceLock<Instant>,
     ) -> Result<Received> {
         let Read { chunk, offset, length, .. } = *read;
-        // A datanode that computes the bytes waits for others first. One of 0.3.0 sends no heartbeats meanwhile.
+        // A datanode that computes the bytes waits for others first.
         let computing = Duration::from_millis(if read.stripe.is_some() { COMPUTED_READ_MS } else { 0 });
         let max_silence = self.timeout + computing + congestion_silence(connection.round_trip);
         let malformed =

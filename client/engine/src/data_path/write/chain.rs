@@ -24,7 +24,7 @@ use crate::connection::link::Link;
 use crate::data_path::data_connection::{self, Connection};
 use crate::types::metrics::Counters;
 
-/// Factor between the timeouts of a sync and an append: a disk may take longer over a sync.
+/// Factor by which a datanode that sends heartbeats may exceed the stall timeout: a disk may take long over a sync.
 pub(super) const SYNC_TIMEOUT_FACTOR: u32 = 10;
 
 /// An open chunk being written. Its connection is served by [`Chain::run`] in a task of its own.
@@ -47,7 +47,7 @@ struct State {
     /// End of the accepted bytes.
     taken: u64,
     run: FileRun,
-    /// `None`: a datanode is too old to give grants.
+    /// `None` until the chain is opened.
     grant: Option<ChainGrant>,
     unsent: VecDeque<Piece>,
     unacked: VecDeque<Piece>,
@@ -60,12 +60,8 @@ struct State {
     sync_for: RequestId,
     sync_waiters: Vec<(u64, oneshot::Sender<()>)>,
     progress: Option<Instant>,
-    /// Interval of the first datanode's heartbeats while requests are outstanding; zero: it promised none.
+    /// Interval of the first datanode's heartbeats while requests are outstanding.
     heartbeat: Duration,
-    /// Whether the datanodes keep commit records.
-    keeps_commits: bool,
-    /// Whether they all can have a tail.
-    keeps_tails: bool,
     /// The chunk was allocated with the promise that it gets none: the leader would not read them.
     without_records: bool,
     /// Number of consecutive checks with acknowledgements outstanding and no message. Counted, not measured:
@@ -158,13 +154,16 @@ impl Chain {
             connection.writer.send(request::Kind::Open(open)).await.map_err(blame_head)?;
             match connection.reader.next().await.map_err(blame_head)?.0 {
                 response::Kind::Opened(opened) => {
+                    let Some(answer) = opened.grant else {
+                        let detail =
+                            format!("chunk {chunk} not opened: a datanode of its chain grants no space");
+                        return Err(blame_head(ErrorCode::UnsupportedVersion.because(detail)));
+                    };
+
                     let mut state = self.state();
                     state.heartbeat = Duration::from_millis(opened.heartbeat_ms.into());
-                    (state.keeps_commits, state.keeps_tails) = (opened.commit_records, opened.tails);
                     pool.add_chain(self);
-                    state.grant = opened
-                        .grant
-                        .map(|answer| ChainGrant::new(Arc::clone(pool), self.capacity, grant, answer));
+                    state.grant = Some(ChainGrant::new(Arc::clone(pool), self.capacity, grant, answer));
                     Ok(())
                 }
                 response::Kind::Failure(failure) => match data_connection::failure_of(failure) {
@@ -196,7 +195,7 @@ impl Chain {
     /// `position`. Returns whether that is so.
     pub(crate) fn begin_tail(&self, position: FilePosition, chunk_offset: u64) -> bool {
         let mut state = self.state();
-        let is_fit = state.keeps_tails && state.without_records && !state.ended;
+        let is_fit = state.without_records && !state.ended;
         let may = is_fit && state.run.in_chunk(position) == Some(chunk_offset);
         // Its grant is of no use to other files then.
         let may = may && (state.run.is_tail || state.grant.as_mut().is_none_or(ChainGrant::isolate));

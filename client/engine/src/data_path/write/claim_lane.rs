@@ -33,9 +33,9 @@ async fn replace_grants(lane: Weak<Lane>) {
             continue;
         }
         let bytes = retired.as_ref().map_or(1, |chain| chain.unused());
-        match lane.promise(bytes, Instant::now()).await.map(|promise| promise.is_some()) {
-            Ok(true) => retired.iter().for_each(|chain| chain.finish()),
-            _ => sleep(RETRY_DELAY).await,
+        match lane.promise(bytes, Instant::now()).await.map(drop) {
+            Ok(()) => retired.iter().for_each(|chain| chain.finish()),
+            Err(_) => sleep(RETRY_DELAY).await,
         }
     }
 }

@@ -58,8 +58,8 @@ struct State {
 struct Waiter {
     bytes: u64,
     deadline: Instant,
-    /// Gets the reason why there will be none; no error if the datanodes are too old.
-    refusal: oneshot::Sender<Result<()>>,
+    /// Gets the reason why there will be none.
+    refusal: oneshot::Sender<Error>,
 }
 
 type Opening = BoxFuture<'static, Result<Arc<Chain>, Error>>;
@@ -130,13 +130,13 @@ impl Lane {
         Some(promise)
     }
 
-    /// Sets space aside for one append, as soon as datanodes have granted it. `None`: they are too old for that. Fails if
+    /// Sets space aside for one append, as soon as datanodes have granted it. Fails if
     /// there is no space, or with the first error after `deadline`.
-    pub(crate) async fn promise(&self, bytes: u64, deadline: Instant) -> Result<Option<Promise>> {
+    pub(crate) async fn promise(&self, bytes: u64, deadline: Instant) -> Result<Promise> {
         loop {
             let grown = self.grants.grown.notified();
             if let Some(promise) = self.try_promise(bytes) {
-                return Ok(Some(promise));
+                return Ok(promise);
             }
             let (refusal, refused) = oneshot::channel();
             {
@@ -151,7 +151,7 @@ impl Lane {
                 biased;
                 () = grown => {}
                 refused = refused => if let Ok(reason) = refused {
-                    return reason.map(|()| None);
+                    return Err(reason);
                 },
             }
         }
@@ -196,9 +196,6 @@ impl State {
     fn dispatch(&mut self, grants: &GrantPool) {
         self.next.retain(|next| !next.is_retired());
         self.push_waiting();
-        if self.chains().any(|chain| chain.grant_pool().is_none() && !chain.is_retired()) {
-            self.waiters.drain(..).for_each(|waiter| _ = waiter.refusal.send(Ok(())));
-        }
         while self.waiters.front().is_some_and(|waiter| waiter.refusal.is_closed()) {
             self.waiters.pop_front();
         }
@@ -280,7 +277,7 @@ impl State {
             ErrorCode::DiskFull => ErrorCode::NoSpace.because(error.to_string()),
             _ => error.clone(),
         };
-        refused.into_iter().for_each(|waiter: Waiter| _ = waiter.refusal.send(Err(error.clone())));
+        refused.into_iter().for_each(|waiter: Waiter| _ = waiter.refusal.send(error.clone()));
     }
 
     fn needs_chain(&self) -> bool {

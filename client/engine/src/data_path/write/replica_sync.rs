@@ -62,8 +62,7 @@ pub(crate) fn counted(replicas: &[fs::ReplicaInfo]) -> Vec<&fs::ReplicaInfo> {
     if good.is_empty() { living().collect() } else { good }
 }
 
-/// `stats`: the answers for all replicas that count, each after a sync. A datanode of the first release does not
-/// sync; then its report that it has the bytes has to suffice.
+/// `stats`: the answers for all replicas that count, each after a sync.
 fn durable(stats: &[Result<StatReplicaReply>], end: u64) -> Durable {
     let longest = stats.iter().flatten().map(|stat| stat.length).max().unwrap_or(0);
     let answers = |stat: &Result<StatReplicaReply>| match stat {

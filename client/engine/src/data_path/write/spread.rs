@@ -163,7 +163,7 @@ fn usable_disks(datanode: &DatanodeInfo, chunk_size: u64) -> Vec<Disk> {
         class: StorageClass::from_number(disk.storage_class),
         room: disk.available / chunk_size,
     }));
-    // Version 0.1.0 reports no disks.
+    // The leader would still place a chunk on it.
     if disks.is_empty() { vec![Disk { class: StorageClass::NONE, room: 1 }] } else { disks }
 }
 

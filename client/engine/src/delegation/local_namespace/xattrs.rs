@@ -49,21 +49,20 @@ impl Xattrs {
 }
 
 impl LocalNamespace {
-    /// Sets an attribute. Returns the operation for the namenode; `as_delegated_ops`: it accepts attributes.
+    /// Sets an attribute. Returns the operation for the namenode.
     pub(crate) fn set_xattr(
         &mut self,
         inode: u64,
         ask: &SetXattr,
-        as_delegated_ops: bool,
         now: i64,
     ) -> Result<Option<Op>, LocalError> {
         if !is_list(&ask.name) {
-            return self.set_value(inode, ask, as_delegated_ops, now).map(Some);
+            return self.set_value(inode, ask, now).map(Some);
         }
         match Acl::decode(&ask.value)? {
             None => self.remove_list(inode, &ask.name, now),
             Some(list) if &ask.name[..] == DEFAULT => self.set_default_list(inode, ask, &list, now).map(Some),
-            Some(list) => self.set_list(inode, ask, &list, as_delegated_ops, now).map(Some),
+            Some(list) => self.set_list(inode, ask, &list, now).map(Some),
         }
     }
 
@@ -94,14 +93,7 @@ impl LocalNamespace {
         length == 0 || self.xattr_bytes + 2 * length <= MAX_BYTES
     }
 
-    fn set_list(
-        &mut self,
-        inode: u64,
-        ask: &SetXattr,
-        list: &Acl,
-        as_delegated_ops: bool,
-        now: i64,
-    ) -> Result<Op, LocalError> {
+    fn set_list(&mut self, inode: u64, ask: &SetXattr, list: &Acl, now: i64) -> Result<Op, LocalError> {
         let has_default = !self.default_list(inode).is_empty();
         let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         if node.attr().kind() == FileKind::Symlink {
@@ -111,10 +103,8 @@ impl LocalNamespace {
         let mode = mode_with_acl(kept, list);
         let is_extended = !list.is_minimal();
         let op = match is_extended || node.attr().acl {
-            // Namenodes of any version accept a delegated change of a mode.
             false => Op::SetAttr(SetAttr { at: ask.at.clone(), mode: Some(mode), ..SetAttr::default() }),
-            true if as_delegated_ops => Op::SetXattr(ask.clone()),
-            true => return Err(LocalError::NotLocal),
+            true => Op::SetXattr(ask.clone()),
         };
         node.change(now, |attr| (attr.mode, attr.acl) = (mode, is_extended || has_default));
         if !matches!(op, Op::SetAttr(_)) {
@@ -123,20 +113,13 @@ impl LocalNamespace {
         Ok(op)
     }
 
-    fn set_value(
-        &mut self,
-        inode: u64,
-        ask: &SetXattr,
-        as_delegated_ops: bool,
-        now: i64,
-    ) -> Result<Op, LocalError> {
+    fn set_value(&mut self, inode: u64, ask: &SetXattr, now: i64) -> Result<Op, LocalError> {
         let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         let known = node.xattrs.as_deref();
         let old_value = known.and_then(|xattrs| xattrs.values.get(&ask.name));
         let is_full = old_value.is_none() && known.is_some_and(|xattrs| xattrs.values.len() >= MAX_VALUES);
         let length = ask.name.len() + ask.value.len();
-        if !as_delegated_ops
-            || known.is_some_and(|xattrs| xattrs.incomplete)
+        if known.is_some_and(|xattrs| xattrs.incomplete)
             || !may_have(node.attr().kind(), &ask.name)
             || is_full
             || length > MAX_LENGTH

@@ -85,16 +85,15 @@ fn long_or_many_attributes_are_left_to_the_namenode() {
         ..Default::default()
     };
     for number in 0..32 {
-        assert!(tree.set_xattr(10, &set(format!("user.{number}"), 10), true, 1).unwrap().is_some());
+        assert!(tree.set_xattr(10, &set(format!("user.{number}"), 10), 1).unwrap().is_some());
     }
     let not_local = Err(LocalError::NotLocal);
-    assert_eq!(tree.set_xattr(10, &set("user.32".into(), 10), true, 1), not_local);
-    assert_eq!(tree.set_xattr(10, &set("user.1".into(), 60_000), true, 1), not_local);
-    assert_eq!(tree.set_xattr(10, &set("system.other".into(), 1), true, 1), not_local);
+    assert_eq!(tree.set_xattr(10, &set("user.32".into(), 10), 1), not_local);
+    assert_eq!(tree.set_xattr(10, &set("user.1".into(), 60_000), 1), not_local);
+    assert_eq!(tree.set_xattr(10, &set("system.other".into(), 1), 1), not_local);
     tree.note_remote_xattr(10);
     assert_eq!((tree.xattr_names(10), tree.xattr(10, b"user.1")), (None, None));
-    assert_eq!(tree.set_xattr(10, &set("user.1".into(), 10), true, 1), not_local);
-    assert_eq!(tree.set_xattr(10, &set("user.1".into(), 10), false, 1), not_local);
+    assert_eq!(tree.set_xattr(10, &set("user.1".into(), 10), 1), not_local);
 }
 
 #[test]

@@ -192,7 +192,7 @@ impl Pair {
                     mode: mode.into(),
                     drop_setgid,
                 };
-                let changed = self.tree.set_xattr(inode, &ask, true, now);
+                let changed = self.tree.set_xattr(inode, &ask, now);
                 return self.change_xattr(Op::SetXattr(ask), changed);
             }
             Step::RemoveXattr { inode, name } => {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::fs::FileKind;
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::path::name_hash;
 use cairn_proto::{DelegationConflict, ErrorCode, ROOT_INODE, Result, fs};
 use proptest::prelude::*;
@@ -33,7 +32,6 @@ impl Team {
     async fn with_namenodes(count: usize) -> Team {
         let datanode = Datanode::start(FaultMode::Well).await;
         let group = Group::start(count, std::slice::from_ref(&datanode)).await;
-        group.upgrade(FEATURE_LEVEL);
         let namenodes = group.addresses.clone();
         let config = Config { namenodes, delegate: true, delegate_existing: true, ..Config::default() };
         let (cluster, other) = (Cluster::connect(config).await.unwrap(), group.client().await);

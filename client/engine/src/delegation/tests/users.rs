@@ -1,7 +1,6 @@
 //! A client with the rights of one user gets the same results with delegations as without.
 
 use cairn_proto::fs::{FileKind, answer, mutation::Op, outcome, query};
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 use proptest::prelude::*;
 
@@ -20,10 +19,9 @@ struct Home {
 }
 
 impl Home {
-    async fn new(level: u32, delegate: bool) -> Home {
+    async fn new(delegate: bool) -> Home {
         let datanode = Datanode::start(FaultMode::Well).await;
         let group = Group::start(1, std::slice::from_ref(&datanode)).await;
-        group.upgrade(level);
         let config = Config {
             namenodes: group.addresses.clone(),
             delegate,
@@ -33,8 +31,7 @@ impl Home {
         let (cluster, admin) = (Cluster::connect(config).await.unwrap(), group.client().await);
         cluster.assume_user(fs::Cred { uid: 1, gid: 1, groups: vec![2] });
         let mkdir = |parent, mode| fs::Mkdir { at: Some(at(parent, "d")), mode, ..Default::default() };
-        let mode = if level == FEATURE_LEVEL { 0o3777 } else { 0o777 };
-        let above = admin.mkdir(&fs::Cred::root(), mkdir(ROOT_INODE, mode)).await.unwrap().inode;
+        let above = admin.mkdir(&fs::Cred::root(), mkdir(ROOT_INODE, 0o3777)).await.unwrap().inode;
         let own = cluster.mkdir(&fs::Cred::root(), mkdir(above, 0o755)).await.unwrap().inode;
         Home { _servers: (group, datanode), cluster, admin, above, directories: vec![own], inodes: vec![own] }
     }
@@ -155,7 +152,7 @@ proptest! {
     #[test]
     fn delegations_change_no_result(steps in prop::collection::vec(step(), 1..40)) {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-            let (mut with, mut without) = (Home::new(FEATURE_LEVEL, true).await, Home::new(FEATURE_LEVEL, false).await);
+            let (mut with, mut without) = (Home::new(true).await, Home::new(false).await);
             assert!(with.cluster.is_own(with.inodes[0]));
             for step in steps {
                 assert_eq!(with.run(step.clone()).await, without.run(step.clone()).await, "{step:?}");
@@ -171,7 +168,7 @@ proptest! {
 #[tokio::test]
 async fn a_mode_that_is_set_before_the_commit_of_a_rewrite_keeps_both() {
     for mode in [0, 0o444, 0o4755] {
-        let home = Home::new(FEATURE_LEVEL, true).await;
+        let home = Home::new(true).await;
         let file = home.written().await;
         file.flush().await.unwrap();
         file.truncate(0).await.unwrap();
@@ -183,15 +180,9 @@ async fn a_mode_that_is_set_before_the_commit_of_a_rewrite_keeps_both() {
 
 #[tokio::test]
 async fn acknowledged_changes_outlast_the_permissions_of_the_directories_above() {
-    let home = Home::new(FEATURE_LEVEL, true).await;
+    let home = Home::new(true).await;
     let file = home.written().await;
     chmod(&home.admin, home.above, 0).await;
     chmod(&home.cluster, home.inodes[0], 0).await;
     assert_eq!(home.stored(file).await, (0o644, 7));
-}
-
-#[tokio::test]
-async fn earlier_namenodes_are_asked_for_no_delegation() {
-    let home = Home::new(LEVEL_0_2, true).await;
-    assert!(!home.cluster.is_own(home.inodes[0]));
 }

@@ -89,8 +89,6 @@ pub(crate) struct Record {
     foreign_version: u64,
     /// The content and that number before it, until an own outcome explains it: another answer may overtake the outcome.
     before_foreign: Option<(Content, u64)>,
-    /// The namenodes are known to count [`Attr::overwrites`].
-    pub(crate) counts_overwrites: bool,
     /// The whole content of a delegated file, if it was committed at once.
     extents: Vec<Extent>,
     /// The delegation may have been revoked, so a later version may have the changes of another client.
@@ -154,8 +152,7 @@ impl Record {
         let overwrites = extents.iter().filter(|extent| extent.file_offset < old.size).count() as u64;
         // After another's truncation, which counts, such a commit would restore the size, and might not count.
         let may_regrow = extents.iter().any(|extent| extent.file_offset + extent.length >= old.size);
-        let is_counted = (self.counts_overwrites || old.overwrites > 0)
-            && !may_regrow
+        let is_counted = !may_regrow
             && new.overwrites == old.overwrites + overwrites
             && (new.size == old.size || (overwrites == 0 && new.allocated == old.allocated));
         if is_cause && (new.version == old.version + 1 || is_counted) {
@@ -164,8 +161,7 @@ impl Record {
     }
 
     fn has_content_of(&self, other: &Attr) -> bool {
-        (self.counts_overwrites || other.overwrites > 0)
-            && (other.size, other.overwrites) == (self.attr.size, self.attr.overwrites)
+        (other.size, other.overwrites) == (self.attr.size, self.attr.overwrites)
             && !(other.has_tail || self.attr.has_tail)
     }
 
@@ -251,7 +247,7 @@ mod tests {
 
     #[test]
     fn an_own_commit_is_no_foreign_change_if_an_answer_overtakes_its_outcome() {
-        let attr = |version| Attr { version, ..Attr::default() };
+        let attr = |version| Attr { version, overwrites: version, ..Attr::default() };
         for (version, foreign) in [(4, 3), (5, 5)] {
             let mut record = Record::new(attr(3));
             record.merge(&attr(version), Source::Answer);
@@ -271,23 +267,20 @@ mod tests {
         };
         let at = |file_offset| Some(vec![Extent { file_offset, length: 5, ..Extent::default() }]);
         for (what, new, own, is_foreign) in [
-            ("a rename", (4, 10, 10, 0), None, [true, false]),
-            ("another's write", (4, 10, 10, 1), None, [true, true]),
-            ("a truncation", (4, 5, 5, 1), Some(vec![]), [false, false]),
-            ("a rename and an extension", (5, 99, 10, 0), Some(vec![]), [true, false]),
-            ("another's append and an extension", (5, 99, 20, 0), Some(vec![]), [true, true]),
-            ("a rename and a write", (5, 10, 10, 1), at(0), [true, false]),
-            ("another's write and a write", (5, 10, 10, 2), at(0), [true, true]),
-            ("another's shorter rewrite and a write of the end", (6, 10, 10, 1), at(5), [true, true]),
-            ("another's append and a write", (5, 35, 25, 0), at(30), [true, true]),
+            ("a rename", (4, 10, 10, 0), None, false),
+            ("another's write", (4, 10, 10, 1), None, true),
+            ("a truncation", (4, 5, 5, 1), Some(vec![]), false),
+            ("a rename and an extension", (5, 99, 10, 0), Some(vec![]), false),
+            ("another's append and an extension", (5, 99, 20, 0), Some(vec![]), true),
+            ("a rename and a write", (5, 10, 10, 1), at(0), false),
+            ("another's write and a write", (5, 10, 10, 2), at(0), true),
+            ("another's shorter rewrite and a write of the end", (6, 10, 10, 1), at(5), true),
+            ("another's append and a write", (5, 35, 25, 0), at(30), true),
         ] {
-            let found = [false, true].map(|counts_overwrites| {
-                let mut record = Record { counts_overwrites, ..Record::new(attr((3, 10, 10, 0))) };
-                record.merge(&attr(new), Source::Answer);
-                own.iter().for_each(|extents| record.note_own_change(&attr(new), extents));
-                record.foreign_version() > 3
-            });
-            assert_eq!(found, is_foreign, "{what}");
+            let mut record = Record::new(attr((3, 10, 10, 0)));
+            record.merge(&attr(new), Source::Answer);
+            own.iter().for_each(|extents| record.note_own_change(&attr(new), extents));
+            assert_eq!(record.foreign_version() > 3, is_foreign, "{what}");
         }
     }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::error::RetryAction;
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
@@ -196,16 +195,14 @@ impl File {
             if reservation.take(need) {
                 return Ok((Some(alone.downgrade()), true));
             }
-            if inode.client.channel.supports_now(LEVEL_0_3).await {
-                let requester = Requester { cred: &self.cred, file: Some(inode.number) };
-                let began = Instant::now();
-                inode.client.namespace.renew_reservation(reservation, requester, Some(need)).await?;
+            let requester = Requester { cred: &self.cred, file: Some(inode.number) };
+            let began = Instant::now();
+            inode.client.namespace.renew_reservation(reservation, requester, Some(need)).await?;
 
-                // The leader has a request for a share wait for removed files that are being closed, but it rejects a commit.
-                let is_paused = reservation.balance().is_paused(need, began);
-                if is_paused && !self.descriptor.writes_pages() && inode.lacks_quota_for(bytes).await {
-                    inode.client.namespace.ask_despite_pause(reservation, requester, bytes).await?;
-                }
+            // The leader has a request for a share wait for removed files that are being closed, but it rejects a commit.
+            let is_paused = reservation.balance().is_paused(need, began);
+            if is_paused && !self.descriptor.writes_pages() && inode.lacks_quota_for(bytes).await {
+                inode.client.namespace.ask_despite_pause(reservation, requester, bytes).await?;
             }
 
             // A loss of earlier writes fails this one, and no later one.
@@ -223,18 +220,7 @@ impl File {
 }
 
 impl Inode {
-    /// Returns whether a commit may be acknowledged before it is applied. Below feature level 12, the leader ends all delegations
-    /// for one that adds to a quota without a portion.
-    pub(super) fn may_acknowledge_commit(&self) -> bool {
-        self.client.channel.supports(LEVEL_0_4)
-            || self
-                .state()
-                .reservation()
-                .and_then(|held| held.balance().left())
-                .is_none_or(|left| left.names.is_some())
-    }
-
-    /// As [`Client::promise`], for a write that this file buffers. Also `None` if only the space of claims may be left for it.
+    /// As [`Client::promise`], for a write that this file buffers. `None` if only the space of claims may be left for it.
     async fn promise(self: &Arc<Inode>, write: Range<u64>) -> Result<Option<Promise>> {
         let (lanes, bytes) = (&self.client.lanes, write.end - write.start);
         let (own, key, can_store, is_claimed) = {
@@ -261,7 +247,7 @@ impl Inode {
         if is_full(&promise) && (is_claimed || can_store && lanes.has_claim_chain(key)) {
             Ok(None)
         } else {
-            promise
+            promise.map(Some)
         }
     }
 
@@ -319,7 +305,7 @@ impl Inode {
         let report = match nearest {
             NearestQuota::Unlimited => client.reservations.new_report(None),
             // The delegation names the quota, which saves the query.
-            NearestQuota::At(quota) if nearest == of_file && client.channel.supports(LEVEL_0_3) => {
+            NearestQuota::At(quota) if nearest == of_file => {
                 client.reservations.new_report(Some(client.reservations.of(quota)))
             }
             NearestQuota::At(quota) => ask(quota).await,
@@ -332,11 +318,10 @@ impl Inode {
 }
 
 impl Client {
-    /// Sets granted space aside, and waits if `lane` has to get it first. All new bytes pass
-    /// here. `None`: a datanode is too old to give grants.
-    pub(super) async fn promise(&self, lane: &Lane, bytes: u64) -> Result<Option<Promise>> {
+    /// Sets granted space aside, and waits if `lane` has to get it first. All new bytes pass here.
+    pub(super) async fn promise(&self, lane: &Lane, bytes: u64) -> Result<Promise> {
         match lane.try_promise(bytes) {
-            Some(promise) => Ok(Some(promise)),
+            Some(promise) => Ok(promise),
             None => loop {
                 match Box::pin(self.wait_for_grant(lane, bytes)).await {
                     Err(error) if is_outage(&error) && self.patience().is_hard() => {}
@@ -346,7 +331,7 @@ impl Client {
         }
     }
 
-    async fn wait_for_grant(&self, lane: &Lane, bytes: u64) -> Result<Option<Promise>> {
+    async fn wait_for_grant(&self, lane: &Lane, bytes: u64) -> Result<Promise> {
         let patience = self.config.operation_timeout;
         // The lane knows the cause of a failure after the deadline; outlast that.
         let mut granted =

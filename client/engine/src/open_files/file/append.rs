@@ -301,9 +301,9 @@ impl Client {
             let piece = data.split_to(data.len().min(MAX_PAYLOAD));
             let length = piece.len() as u64;
             let promise = match &mut space {
-                Some(space) if space.bytes() >= length => Some(space.take(length)),
+                Some(space) if space.bytes() >= length => space.take(length),
                 Some(_) => self.promise(lane, length).await?,
-                None => None,
+                None => Promise::default(),
             };
             // A replay bounds its memory itself, and must not fail for a full buffer.
             let buffered = if is_lasting { 0 } else { length };
@@ -314,7 +314,7 @@ impl Client {
                 dirty_limit.release(buffered);
                 let _ = done.send(placed);
             });
-            lane.append(append.promised(promise.unwrap_or_default()).synced(true).lasting(is_lasting));
+            lane.append(append.promised(promise).synced(true).lasting(is_lasting));
             waiting.push(places);
         }
         let mut all: Vec<ChunkRange> = Vec::new();

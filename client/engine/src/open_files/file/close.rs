@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::limits::{DELEGATED_TREES, MAX_COMMIT_EXTENTS};
+use cairn_proto::limits::MAX_COMMIT_EXTENTS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -85,7 +85,6 @@ impl File {
             && inode.can_wait()
             // A quota could reject the bytes after the truncation is applied.
             && !inode.client.namespace.delegations.is_below_quota(inode.number())
-            && channel.supports(DELEGATED_TREES)
             && !channel.is_in_safe_mode();
         if !is_local {
             return false;
@@ -145,7 +144,6 @@ impl Inode {
         let Client { lanes, namespace, .. } = &*self.client;
         is_plain
             && lanes.full().is_none()
-            && self.may_acknowledge_commit()
             && namespace.delegations.reserve_closed(self.clone(), |place| self.state().close(place, closer))
     }
 

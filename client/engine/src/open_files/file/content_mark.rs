@@ -21,12 +21,12 @@ impl ContentMark {
 }
 
 impl File {
-    /// Returns the latest known content; `None`: the namenodes do not tell its changes apart.
+    /// Returns the latest known content; `None`: the file has a tail, in which it changes unseen.
     pub(crate) fn content_mark(&self) -> Option<ContentMark> {
         let sessions_lost = self.inode.client.channel.sessions_lost();
         let state = self.inode.state();
         let record = state.entry.lock();
-        let attr = Some(record.attr()).filter(|attr| record.counts_overwrites && !attr.has_tail)?;
+        let attr = Some(record.attr()).filter(|attr| !attr.has_tail)?;
         Some(ContentMark { size: attr.size, overwrites: attr.overwrites, sessions_lost })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use cairn_proto::limits::{LEVEL_0_2, MAX_LAYOUT_PAGE};
+use cairn_proto::limits::MAX_LAYOUT_PAGE;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
@@ -108,8 +108,7 @@ impl Inode {
         };
         let inode = client.open_files.files.find_or_create(attr.inode, create);
         let (attr, foreign_version, extents) = {
-            let mut record = entry.lock();
-            record.counts_overwrites = client.channel.supports(LEVEL_0_2);
+            let record = entry.lock();
             (record.attr(), record.foreign_version(), record.extents().to_vec())
         };
         inode.state().durability.note_opened(foreign_version, attr.size);

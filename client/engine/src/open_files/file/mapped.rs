@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT_FOR_HOLES};
+use cairn_proto::limits::MAX_OVERDRAFT_FOR_HOLES;
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::BoxFuture;
 
@@ -113,9 +113,8 @@ impl File {
                 return Ok(());
             };
             let limits = stats_at(channel, reservation.quota).await?.limits;
-            let overdraft = if channel.supports(LEVEL_0_3) { MAX_OVERDRAFT_FOR_HOLES } else { 0 };
             let rooms = limits.iter().filter_map(|tree| {
-                Some(tree.max_bytes?.saturating_add(overdraft).saturating_sub(tree.bytes))
+                Some(tree.max_bytes?.saturating_add(MAX_OVERDRAFT_FOR_HOLES).saturating_sub(tree.bytes))
             });
             let mut state = inode.state();
             let room = rooms.min().unwrap_or(u64::MAX).saturating_sub(state.overlay.bytes());
@@ -147,9 +146,7 @@ impl File {
     /// Returns whether the leader can reject pages of this client.
     fn has_bounded_overdraft(&self) -> bool {
         let client = &self.inode.client;
-        !client.channel.supports(LEVEL_0_3)
-            || client.channel.sole_user().is_some()
-            || client.subdir().is_some()
+        client.channel.sole_user().is_some() || client.subdir().is_some()
     }
 
     /// Fails if this range has such holes.

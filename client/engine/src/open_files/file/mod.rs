@@ -97,7 +97,7 @@ impl File {
     }
 
     /// Makes all later commits depend on an exclusive lock of this owner on the whole file (`LockKind::Flock`): when another
-    /// one has it, writes are refused. Older namenodes do not check.
+    /// one has it, writes are refused.
     pub fn guard(&self, lock_owner: u64) {
         let mut state = self.inode.state();
         state.conditions.lock_owner = (lock_owner != 0).then_some(lock_owner);
@@ -112,7 +112,7 @@ impl File {
     }
 
     /// Makes the next commit depend on this size, and each later one on the size that the one before has left: after an append
-    /// or a truncation by other means, writes are refused with `Busy`. Namenodes below feature level 10 do not check.
+    /// or a truncation by other means, writes are refused with `Busy`.
     pub fn expect_size(&self, size: u64) {
         let mut state = self.inode.state();
         state.conditions.expected_size = Some(size);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cairn_proto::fs;
-use cairn_proto::limits::LEVEL_0_3;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
@@ -51,10 +50,7 @@ impl File {
     pub(super) async fn mark_overwrite(&self, at: u64) -> cairn_proto::Result<()> {
         let (inode, attr) = (&self.inode, self.attr());
         // For the library, such a call is complete by itself.
-        if self.descriptor.author == Author::Library
-            || at >= attr.size
-            || !inode.client.channel.supports_now(LEVEL_0_3).await
-        {
+        if self.descriptor.author == Author::Library || at >= attr.size {
             return Ok(());
         }
 
@@ -99,16 +95,7 @@ impl Inode {
 
         let target = Some(fs::file_commit::Target::Inode(self.number));
         let end = fs::FileCommit { target, ends_rewrite: true, ..Default::default() };
-        let send = async {
-            // Below that level there is no mark, and the commit would count as a write. The known level may be outdated.
-            let channel = &self.client.channel;
-            if channel.supports(LEVEL_0_3) || channel.stats().await?.feature_level >= LEVEL_0_3 {
-                self.client.commit_file(&cred, end, self.client.now_ns()).await?;
-            }
-            cairn_proto::Result::<()>::Ok(())
-        };
-
-        match Box::pin(send).await {
+        match Box::pin(self.client.commit_file(&cred, end, self.client.now_ns())).await {
             // No byte is lost, so the caller does not fail.
             Err(error) if !error.code.is_final() => {
                 tracing::warn!(inode = self.number, %error, "end of an overwrite not recorded; sync the file to let it be copied");

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, MAX_PAYLOAD};
+use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 
@@ -43,7 +43,7 @@ impl File {
         let reservation = inode.current_reservation().await;
 
         // Below the quotas, the spare room of a rewrite is used first.
-        let (new, growth, more, wanted, is_within_rewrite) = {
+        let (new, more, wanted, is_within_rewrite) = {
             let mut state = inode.state();
             let attr = state.shown();
             let claim = &mut state.claim;
@@ -59,9 +59,8 @@ impl File {
                 claim.below_quota.bytes() + claim.outside(&range) + claim.spare_quota.saturating_sub(new);
             let wanted = fs::FileClaim { inode: inode.number, allocated: attr.allocated + growth, bytes };
             let more = if is_same_quota { lacking } else { growth };
-            (new, growth, more, wanted, lacking == 0 && (new > 0 || claim.is_within_rewrite))
+            (new, more, wanted, lacking == 0 && (new > 0 || claim.is_within_rewrite))
         };
-        let unchecked = if client.channel.supports(LEVEL_0_4) { 0 } else { growth };
         let reserved = self.claim_quota(reservation, wanted, more).await?;
 
         // On the disks, the claims of all files add up.
@@ -85,7 +84,7 @@ impl File {
         // First, so that a hopeless claim does not take the last space from other writers.
         let spare = client.lanes.spare_claim_space(LaneKey::of(&self.attr()));
         if !is_within_rewrite {
-            inode.check_room(on_disks.saturating_sub(spare), |_| unchecked).await?;
+            inode.check_room(on_disks.saturating_sub(spare), |_| 0).await?;
         }
         let most = client.lanes.max_claimed_bytes().await?.saturating_sub(claimed);
         let space = inode.claim_space(if is_within_rewrite { 0 } else { missing.min(most) }).await?;
@@ -114,7 +113,7 @@ impl File {
             let has_holes = claim.growth(&state.shown()) > claim.spare_quota;
             claim.reserved.clone().filter(|_| has_holes && claim.quota() == state.reserved_quota())
         };
-        let Some(reserved) = reserved.filter(|_| inode.client.channel.supports(LEVEL_0_4)) else {
+        let Some(reserved) = reserved else {
             return Ok(());
         };
         let grown_by = |more: u64| {
@@ -166,10 +165,7 @@ impl File {
     /// no more room. Holes inside the file stay: another client may be filling them.
     pub fn take_quota_for(&self, offset: u64, end: u64) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            if self.is_request_done()
-                || self.inode.current_reservation().await.is_none()
-                || !self.inode.client.channel.supports(LEVEL_0_2)
-            {
+            if self.is_request_done() || self.inode.current_reservation().await.is_none() {
                 return Ok(());
             }
             loop {

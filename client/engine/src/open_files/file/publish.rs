@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Result, fs};
 
 use super::commit::owned;
@@ -42,10 +41,7 @@ impl Inode {
     async fn publish_in_tail(self: &Arc<Inode>, to_disk: bool) -> Result<Option<u64>> {
         let end = {
             let mut state = self.state();
-            if !state.conditions.is_only_writer()
-                || state.entry.is_local()
-                || !self.client.channel.supports(LEVEL_0_2)
-            {
+            if !state.conditions.is_only_writer() || state.entry.is_local() {
                 return Ok(None);
             }
 

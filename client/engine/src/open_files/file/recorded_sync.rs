@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::limits::{COMMIT_RECORDS, MAX_PAYLOAD};
+use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{Result, fs};
 use tokio::time::timeout;
 
@@ -41,10 +41,7 @@ impl Inode {
     /// Syncs all writes with a commit record. False: that was not possible, and the caller has to sync them.
     pub(super) async fn sync_with_record(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<bool> {
         let Ok(_in_order) = self.committing.try_lock() else { return Ok(false) };
-        if !self.client.channel.supports(COMMIT_RECORDS)
-            || !self.may_acknowledge_commit()
-            || !self.state().can_record()
-        {
+        if !self.state().can_record() {
             return Ok(false);
         }
         let delegations = &self.client.namespace.delegations;

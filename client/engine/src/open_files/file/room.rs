@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ladder::datanode_reserve;
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode, Result, fs, path};
 use futures::future::BoxFuture;
@@ -122,8 +121,7 @@ impl File {
             .filter(|own| own.reservation.quota == reservation.quota);
         let claim = own.unwrap_or_else(|| Arc::new(QuotaClaim::new(reservation)));
 
-        // An earlier leader knows no claims, and accepts their writes as an overdraft.
-        if more == 0 || !client.channel.supports(LEVEL_0_4) {
+        if more == 0 {
             return Ok(Some(claim));
         }
         let grow = || Box::pin(client.namespace.grow_claim(&claim, &self.cred, wanted, more));
@@ -158,14 +156,13 @@ impl File {
 }
 
 impl Inode {
-    /// Has the datanodes allocate so many bytes for a claim. Returns fewer if one is too old to give grants.
+    /// Has the datanodes allocate so many bytes for a claim.
     pub(super) async fn claim_space(&self, bytes: u64) -> Result<Promise> {
         let lane = self.client.lanes.claiming(LaneKey::of(&self.attr()));
         let (mut space, mut may_retry) = (Promise::default(), true);
         while space.bytes() < bytes {
             match self.client.promise(&lane, CLAIM_STEP.min(bytes - space.bytes())).await {
-                Ok(Some(more)) => space.merge(more),
-                Ok(None) => break,
+                Ok(more) => space.merge(more),
                 Err(error)
                     if error.code == ErrorCode::NoSpace
                         && std::mem::take(&mut may_retry)

@@ -104,6 +104,11 @@ async fn seen_by_others(group: &Group, inode: u64) -> Vec<u8> {
     pieces.concat()
 }
 
+/// As [`seen_by_others`], for a file that stays delegated: the content that they would read if its client died.
+async fn committed_content(group: &Group, inode: u64) -> Vec<u8> {
+    group.despite_delegations(seen_by_others(group, inode)).await
+}
+
 #[tokio::test]
 async fn random_writes_reads_and_truncations_agree_with_a_vector() {
     let (group, _datanodes) = small_cluster().await;

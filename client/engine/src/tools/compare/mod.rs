@@ -10,7 +10,7 @@ mod tree;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use cairn_proto::limits::{LEVEL_0_2, MAX_LIST_PAGE};
+use cairn_proto::limits::MAX_LIST_PAGE;
 use cairn_proto::{ErrorCode, Result};
 use futures::future::BoxFuture;
 use futures::future::{try_join, try_join_all};
@@ -117,7 +117,7 @@ impl Cluster {
     ///
     /// Two snapshots cost by their differences, plus one pass of the leader over the names of each directory on the way to
     /// one. The present is listed whole, since only a listing makes mounts send the changes that they delay; so are
-    /// snapshots of a directory above, which must have had this one, and all if some namenodes are older than version 0.2.0.
+    /// snapshots of a directory above, which must have had this one.
     /// `user` has to be allowed to list all that is listed.
     pub fn compare(&self, user: &User, directory: u64, before: TreeState, after: TreeState) -> Comparison {
         Comparison {
@@ -160,9 +160,7 @@ impl Comparison {
         let [before, after] = &self.trees;
         self.hints = match (before.state, after.state) {
             (TreeState::Nothing, _) | (_, TreeState::Nothing) => Some(Hints::new()),
-            (TreeState::Snapshot(_), TreeState::Snapshot(_))
-                if before.cluster.client().channel.supports_now(LEVEL_0_2).await =>
-            {
+            (TreeState::Snapshot(_), TreeState::Snapshot(_)) => {
                 let mut hints = Hints::new();
                 match before.add_hints(after, &[], &mut hints).await {
                     // They are snapshots of a directory above. If one is gone, its listing fails.

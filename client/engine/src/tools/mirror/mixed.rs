@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::fs::change_mirror::Step;
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::{ErrorCode, Result, fs, snapshot};
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -26,9 +25,7 @@ impl Rounds<'_> {
             let copied = std::mem::take(&mut *meter.mixed.lock());
             mixed.extend(copied.into_iter().filter_map(|id| Some((id, plan.inodes.get(&id)?.path.to_vec()))));
         }
-        if self.target.end.cluster.client().channel.supports(LEVEL_0_3) {
-            to.mixed = mixed.keys().copied().take(MAX_LISTED).collect();
-        }
+        to.mixed = mixed.keys().copied().take(MAX_LISTED).collect();
         self.mixed = mixed.into_values().collect();
         self.target.change(Step::Publish(to)).await
     }

@@ -23,7 +23,6 @@ use std::fmt;
 use std::time::Duration;
 
 use cairn_proto::fs::change_mirror::Step;
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result, fs, path, snapshot};
 use futures::future::BoxFuture;
 
@@ -136,8 +135,19 @@ pub fn promote(target: &End) -> BoxFuture<'_, Result<Promoted>> {
 
 /// Whether an error of [`round`] stays until somebody changes the arguments or the directories.
 pub fn is_refusal(error: &Error) -> bool {
-    use ErrorCode::{Invalid, NotDirectory, NotEmpty, NotPermitted, NotSupported, PermissionDenied};
-    matches!(error.code, Invalid | NotDirectory | NotEmpty | NotPermitted | NotSupported | PermissionDenied)
+    use ErrorCode::{
+        Invalid, NotDirectory, NotEmpty, NotPermitted, NotSupported, PermissionDenied, UnsupportedVersion,
+    };
+    matches!(
+        error.code,
+        Invalid
+            | NotDirectory
+            | NotEmpty
+            | NotPermitted
+            | NotSupported
+            | PermissionDenied
+            | UnsupportedVersion
+    )
 }
 
 impl End {
@@ -189,6 +199,8 @@ async fn identify(source: &End) -> Result<fs::MirrorSource> {
     if cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because("only root reads all attributes"));
     }
+    // A source that this version does not serve is refused here, before the target changes.
+    cluster.open_session().await?;
     let directory = cluster.stat(&cred, source.node(), true).await?.inode;
     let mirrors = cluster.status().await?.mirrors;
     if snapshot::is_inside(directory) || mirrors.iter().any(|mirror| mirror.directory == directory) {
@@ -202,7 +214,6 @@ async fn identify(source: &End) -> Result<fs::MirrorSource> {
 /// Refuses a target that overlaps with the source, and creates one that is missing.
 async fn prepare(source: &fs::MirrorSource, target: &End) -> Result<()> {
     let (cluster, cred) = (&target.cluster, target.user.cred());
-    cluster.client().channel.require(LEVEL_0_2).await?;
     let found = tolerate(cluster.stat(&cred, target.node(), true).await, &[ErrorCode::NotFound])?;
     if found.is_some_and(|attr| snapshot::is_inside(attr.inode)) {
         return Err(ErrorCode::Invalid.because("it is in a snapshot or in another mirror"));

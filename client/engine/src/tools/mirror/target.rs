@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use cairn_proto::fs::change_mirror::Step;
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{ErrorCode, Result, fs};
 
 use super::content::Transport;
@@ -33,7 +32,6 @@ impl<'a> Target<'a> {
             // It would lose the changes that it delays when the next claim ends its session.
             return Err(ErrorCode::Invalid.because("a mirror needs a client without delegations"));
         }
-        client.channel.require(LEVEL_0_2).await?;
         // In a later session, a round would go on in a directory that was promoted meanwhile, where nothing stops it.
         client.channel.keep_to_one_session().await?;
         let directory = send(end, end.node(), Step::Claim(fs::ClaimMirror { source, take_over })).await?;

@@ -118,7 +118,7 @@ impl Chain {
         shortage - share
     }
 
-    /// Returns the pool that the grant counts in; `None`: a datanode is too old to give grants.
+    /// Returns the pool that the grant counts in; `None` until the chain is opened.
     pub(crate) fn grant_pool(&self) -> Option<Arc<GrantPool>> {
         self.state().grant.as_ref().map(|grant| Arc::clone(grant.pool()))
     }

@@ -13,7 +13,7 @@ use crate::data_path::write::grant::ChainGrant;
 
 /// Number of checks of a chain within the time for which an append may make no progress.
 const CHECKS_PER_TIMEOUT: u32 = 16;
-/// Number of consecutive checks without a message after which a datanode that promised heartbeats counts as
+/// Number of consecutive checks without a message after which a datanode counts as
 /// gone. Less than all: a silent datanode needs no time to report another one.
 pub(super) const MAX_SILENT_CHECKS: u32 = 10;
 /// Number of heartbeats that may be missed, if that takes longer.
@@ -36,12 +36,11 @@ impl State {
     /// Returns the time allowed without progress, if requests are outstanding; `append`: that time for
     /// appends.
     pub(super) fn progress_timeout(&self, append: Duration) -> Option<Duration> {
-        // A datanode that promised heartbeats answers for its disk, and reports a faulty datanode downstream.
-        let long = self.is_sync_pending() || !self.heartbeat.is_zero();
-        let limit = if long { append * SYNC_TIMEOUT_FACTOR } else { append };
+        // A datanode answers for its disk, and reports a faulty datanode downstream.
+        let limit = append * SYNC_TIMEOUT_FACTOR;
 
-        // Only whole frames are acknowledged. Without heartbeats, this limit has to detect silence, too.
-        let in_flight = if self.heartbeat.is_zero() { 0 } else { self.sent - self.acked };
+        // Only whole frames are acknowledged.
+        let in_flight = self.sent - self.acked;
         self.is_owed().then_some(limit + max_transfer_time(in_flight.min(MAX_PAYLOAD as u64)))
     }
 
@@ -57,7 +56,7 @@ impl State {
     pub(super) fn is_silent(&mut self, interval: Duration) -> bool {
         self.silent = self.silent.saturating_add(1);
         let max_silence = (interval * MAX_SILENT_CHECKS).max(self.heartbeat * MAX_MISSED_HEARTBEATS);
-        !self.heartbeat.is_zero() && interval * self.silent > max_silence
+        interval * self.silent > max_silence
     }
 }
 

@@ -8,7 +8,7 @@ use super::transfer::{Step, gathered_crcs};
 use super::*;
 
 #[test]
-fn an_append_with_fsync_gets_the_fsync_timeout() {
+fn a_chain_has_a_timeout_while_an_append_or_a_sync_is_outstanding() {
     let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
     let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
     let push = |sync| {
@@ -20,15 +20,10 @@ fn an_append_with_fsync_gets_the_fsync_timeout() {
     assert_eq!(progress_timeout(), None);
     push(false);
     assert!(matches!(chain.step(1 << 20), Step::Append(0, ..)));
-    assert_eq!(progress_timeout(), Some(append));
+    assert_eq!(progress_timeout(), Some(append * SYNC_TIMEOUT_FACTOR));
     push(true);
     assert!(matches!(chain.step(1 << 20), Step::Append(5, ..)));
     assert!(matches!(chain.step(1 << 20), Step::Sync(_)));
-    assert_eq!(
-        progress_timeout(),
-        Some(append * SYNC_TIMEOUT_FACTOR),
-        "the sync of the bytes has its own timeout"
-    );
     chain.acknowledge(10, 0).unwrap();
     assert_eq!(progress_timeout(), Some(append * SYNC_TIMEOUT_FACTOR));
     chain.acknowledge(10, 10).unwrap();
@@ -56,12 +51,11 @@ fn appends_during_a_sync_share_the_next_one() {
 }
 
 #[test]
-fn a_datanode_that_promised_heartbeats_is_gone_when_it_is_silent_and_slow_when_it_is_not() {
+fn a_datanode_is_gone_when_it_is_silent_and_slow_when_it_is_not() {
     let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
     let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
     let interval = Duration::from_millis(100);
     assert!(appends_and_syncs(&chain));
-    assert!((0..100).all(|_| !chain.state().is_silent(interval)), "it never promised to say anything");
     chain.state().heartbeat = interval;
     for _ in 0..5 {
         chain.acknowledge(0, 0).unwrap();

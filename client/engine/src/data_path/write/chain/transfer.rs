@@ -188,7 +188,7 @@ impl Chain {
             bytes = together;
             parts.push(piece.data.clone());
             let needs_other_chunk = state.without_records && piece.has_commit();
-            if state.keeps_commits && !state.without_records {
+            if !state.without_records {
                 commits.extend(piece.commit_record(self.chunk, self.session));
             }
             state.sent = piece.end();
@@ -249,7 +249,7 @@ impl Chain {
             return Err(ErrorCode::Malformed.because(detail));
         }
         state.silent = 0;
-        if state.heartbeat.is_zero() || length > state.acked || synced > state.synced {
+        if length > state.acked || synced > state.synced {
             state.progress = Some(Instant::now());
         }
         state.acked = length;

@@ -1,6 +1,5 @@
 //! Claims that the leader knows: two clients fill a quota exactly.
 
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::{DelegationConflict, Result};
 
 use super::overlapping_rewrites::empty;
@@ -20,7 +19,7 @@ struct Pair {
 
 impl Pair {
     async fn new() -> Pair {
-        let (group, _datanodes, first, own) = without_quota(LEVEL_0_4).await;
+        let (group, _datanodes, first, own) = without_quota().await;
         set_quota(&first, LIMIT).await;
         let second = group.client().await;
         let other = make(&second, "d/other").await;

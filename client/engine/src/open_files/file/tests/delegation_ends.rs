@@ -1,7 +1,5 @@
 //! Files whose delegation is returned or lost while they are in use.
 
-use cairn_proto::limits::DELEGATED_TREES;
-
 use super::*;
 
 mod order;
@@ -18,7 +16,6 @@ struct Clients {
 impl Clients {
     async fn new(delegate_existing: bool) -> Clients {
         let (group, datanodes) = small_cluster().await;
-        group.upgrade(DELEGATED_TREES);
         let cluster = connect(&group, Config { delegate_existing, ..delegating() }).await;
         let other = group.client().await;
         Clients { group, datanodes, cluster, other }
@@ -242,15 +239,22 @@ async fn a_handle_keeps_its_file_through_a_lost_session_and_releases_it_when_dro
     let lost = cluster.session_id().unwrap();
     group.expire(lost, Vec::new());
     let _ = cluster.close_inodes(Vec::new()).await;
-    // Only the registration opens another session.
-    while group.seen().iter().all(|&(session, _)| session <= lost) {
-        tokio::task::yield_now().await;
+
+    // Only the registration opens another session. The leader deletes no file that a session reports as open.
+    let reports = || {
+        let batches = group.take_batches().into_iter().filter(|batch| batch.session != lost);
+        Vec::from_iter(batches.filter_map(|batch| batch.open_files))
+    };
+    while !reports().iter().any(|report| report.open == [inode]) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
     other.unlink(&root(), at(ROOT_INODE, "f")).await.unwrap();
     cluster.release_files().await;
     assert_eq!(other.stat(&root(), node, false).await.unwrap().nlink, 0);
+    assert!(reports().iter().all(|report| report.closed.is_empty()));
+
     drop(second);
     cluster.release_files().await;
     assert!(cluster.opened(inode).is_none() && !cluster.keeps_files());
-    assert_eq!(cluster.open_handle(inode).await.err().unwrap().code, ErrorCode::Stale);
+    assert!(reports().iter().any(|report| report.closed == [inode]));
 }

@@ -15,7 +15,7 @@ async fn the_room_below_a_quota_lasts_until_the_last_rewrite_ends() {
         file.write_at(0, vec![1; 70_000].into()).await.unwrap();
         let both = [file.reopened(), file.reopened()];
         empty(&both[0]).await;
-        make(&cluster, "d/other").await.write_at(0, vec![2; 100_000].into()).await.unwrap();
+        make(&cluster, "d/other").await.write_at(0, vec![2; 30_000].into()).await.unwrap();
         both[0].write_at(0, vec![3; written].into()).await.unwrap();
         both[1].prepare_rewrite().await.unwrap();
         both[0].write_at(69_000, vec![3; 1000].into()).await.unwrap();
@@ -42,7 +42,7 @@ async fn a_rewrite_that_starts_again_has_the_room_of_the_old_content() {
         }
         file.write_at(0, vec![2; 10].into()).await.unwrap();
         empty(&file).await;
-        make(&cluster, "d/other").await.write_at(0, vec![3; 100_000].into()).await.unwrap();
+        make(&cluster, "d/other").await.write_at(0, vec![3; 30_000].into()).await.unwrap();
         file.write_at(0, vec![4; 70_000].into()).await.unwrap();
         assert!(seen_by_others(&group, file.inode()).await == [4; 70_000]);
     }

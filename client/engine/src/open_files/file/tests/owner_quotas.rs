@@ -1,6 +1,5 @@
 //! Files of users and groups that are over their quotas. The tests choose the leader's list.
 
-use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::owner_quota::FREE_FILE_BYTES;
 
 use super::*;
@@ -35,7 +34,6 @@ fn of_user(directory: u64, name: &str) -> fs::CreateFile {
 /// Returns a file of the user, who is over: a hole of `size` bytes.
 async fn file_over_quota(size: u64) -> (Group, Vec<Datanode>, Cluster, File) {
     let (group, datanodes) = small_cluster().await;
-    group.upgrade(FEATURE_LEVEL);
     let cluster = group.client().await;
     let file =
         cluster.open(&root(), cluster.create(&root(), of_user(ROOT_INODE, "f")).await.unwrap().attr.unwrap());
@@ -152,7 +150,6 @@ async fn an_idle_client_learns_of_room_before_it_refuses_and_keeps_its_list_in_a
 #[tokio::test]
 async fn a_delegated_creation_is_refused_for_the_inherited_group_and_nothing_is_recalled() {
     let (group, _datanodes) = small_cluster().await;
-    group.upgrade(FEATURE_LEVEL);
     let cluster = connect(&group, delegating()).await;
     let shared = fs::Mkdir { at: Some(at(ROOT_INODE, "shared")), mode: 0o777, gid: 7, ..Default::default() };
     let (plain, shared) = (mkdir(&cluster).await, cluster.mkdir(&root(), shared).await.unwrap().inode);

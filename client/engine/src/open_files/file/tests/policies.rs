@@ -1,7 +1,5 @@
 //! Files are written with the policy that they will have, and read as it says.
 
-use cairn_proto::limits::LEVEL_0_4;
-
 use super::*;
 use crate::{FileSystem, OpenOptions, Policy, Protection, User};
 
@@ -16,7 +14,6 @@ async fn chunk_of(cluster: &Cluster, ask: fs::CreateFile) -> fs::ChunkInfo {
 #[tokio::test]
 async fn small_files_with_different_policies_share_no_chunk() {
     let (group, _datanodes) = small_cluster().await;
-    group.upgrade(cairn_proto::limits::FEATURE_LEVEL);
     let cluster = connect(&group, Config { lanes: 1, ..Config::default() }).await;
     let directory = mkdir(&cluster).await;
     cluster.set_policy(&root(), at(directory, ""), 1, 0).await.unwrap();
@@ -42,7 +39,6 @@ async fn small_files_with_different_policies_share_no_chunk() {
 /// Returns a small cluster whose root directory has a policy.
 async fn cluster_with(policy: &str) -> (Group, Vec<Datanode>) {
     let (group, datanodes) = small_cluster().await;
-    group.upgrade(LEVEL_0_4);
     group
         .client()
         .await

@@ -1,16 +1,12 @@
 //! `fsync` in a delegated directory, which needs the datanodes only.
 
-use cairn_proto::limits::COMMIT_RECORDS;
-
 use super::*;
 
 /// A cluster of so many namenodes and one datanode, and a file in a delegated directory, whose name is on the namenodes' disks.
 async fn delegated_file(namenodes: usize) -> (Group, Datanode, Cluster, File) {
     let datanode = Datanode::start(FaultMode::Well).await;
     let group = Group::start(namenodes, std::slice::from_ref(&datanode)).await;
-    group.upgrade(COMMIT_RECORDS);
     let cluster = connect(&group, delegating()).await;
-    cluster.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await.unwrap();
     let file = make_in(&cluster, mkdir(&cluster).await, "f").await;
     file.write_at(0, Bytes::from_static(b"first ")).await.unwrap();
     file.sync().await.unwrap();
@@ -100,16 +96,13 @@ async fn a_file_that_is_opened_with_outdated_attributes_is_appended_to_at_its_en
 
 #[tokio::test]
 async fn fsync_waits_for_a_commit_in_flight_that_has_no_record() {
-    let datanode = Datanode::start(FaultMode::KeepsNoRecords).await;
-    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
-    group.upgrade(COMMIT_RECORDS);
-    let cluster = connect(&group, delegating()).await;
-    let file = make_in(&cluster, mkdir(&cluster).await, "f").await;
-    file.write_at(0, "first".into()).await.unwrap();
-    file.sync().await.unwrap();
+    let (group, _datanode, cluster, file) = delegated_file(1).await;
     cluster.flush().await.unwrap();
     group.freeze(0);
-    file.write_at(5, "second".into()).await.unwrap();
+    // A commit of so many extents is too large for a record.
+    for extent in 0..cairn_proto::limits::MAX_COMMIT_RECORD as u64 / 4 {
+        file.write_at(100 + 2 * extent, "x".into()).await.unwrap();
+    }
     // What an `fsync` does before it waits for the namenode, and times out.
     assert!(!file.inode.sync_with_record(&file.descriptor).await.unwrap());
     file.inode.make_durable().await.unwrap();
@@ -121,7 +114,6 @@ async fn fsync_waits_for_a_commit_in_flight_that_has_no_record() {
 async fn a_chunk_that_was_allocated_without_records_gets_none_and_is_replaced() {
     let datanode = Datanode::start(FaultMode::Well).await;
     let group = Group::start(1, std::slice::from_ref(&datanode)).await;
-    group.upgrade(COMMIT_RECORDS);
     let cluster = connect(&group, Config { lanes: 1, ..delegating() }).await;
     let outside = make(&cluster, "outside").await;
     outside.write_at(0, "x".into()).await.unwrap();

@@ -1,20 +1,18 @@
 //! Writes for which there is no space, and those over a quota.
 
 use cairn_proto::DelegationConflict;
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
 
 use super::*;
 
-/// As [`one_file`], in a directory with a quota of so many bytes. The leader knows no claims.
+/// As [`one_file`], in a directory with a quota of so many bytes.
 pub(super) async fn under_quota(bytes: u64) -> (Group, Vec<Datanode>, Cluster, File) {
-    let made = without_quota(LEVEL_0_3).await;
+    let made = without_quota().await;
     set_quota(&made.2, bytes).await;
     made
 }
 
-pub(super) async fn without_quota(level: u32) -> (Group, Vec<Datanode>, Cluster, File) {
+pub(super) async fn without_quota() -> (Group, Vec<Datanode>, Cluster, File) {
     let (group, datanodes) = small_cluster().await;
-    group.upgrade(level);
     let cluster = group.client().await;
     let directory = mkdir(&cluster).await;
     let file = make_in(&cluster, directory, "f").await;
@@ -26,9 +24,10 @@ pub(super) async fn set_quota(cluster: &Cluster, bytes: u64) {
     cluster.set_quota(&root(), ask).await.unwrap();
 }
 
-/// Returns a file with bytes that were acknowledged, and for which a new quota has no room. Only earlier levels reject them.
+/// Returns a file with bytes that were acknowledged, and for which a new quota has no room. No overdraft is left for them.
 async fn beyond_quota(written: usize) -> (Group, Vec<Datanode>, Cluster, File) {
-    let (group, datanodes, cluster, file) = without_quota(LEVEL_0_2).await;
+    let (group, datanodes, cluster, file) = without_quota().await;
+    group.exhaust_overdrafts();
     file.write_at(0, vec![1; written].into()).await.unwrap();
     set_quota(&cluster, written as u64 - 1).await;
     (group, datanodes, cluster, file)
@@ -69,11 +68,6 @@ async fn edquot_loses_no_acknowledged_write_of_concurrent_writers() {
     const LIMIT: u64 = 300_000;
     for seed in 0..10 {
         let (group, _datanodes) = small_cluster().await;
-        if seed >= 8 {
-            group.upgrade(LEVEL_0_4);
-        } else if seed % 2 == 0 || seed == 7 {
-            group.upgrade(LEVEL_0_3);
-        }
         let cluster = if seed % 2 == 0 { group.client().await } else { connect(&group, delegating()).await };
         let top = mkdir(&cluster).await;
         set_quota(&cluster, LIMIT).await;
@@ -116,7 +110,8 @@ async fn edquot_loses_no_acknowledged_write_of_concurrent_writers() {
 
 #[tokio::test]
 async fn edquot_for_rejected_bytes_is_reported_once() {
-    let (group, _datanodes, cluster, file) = without_quota(LEVEL_0_2).await;
+    let (group, _datanodes, cluster, file) = without_quota().await;
+    group.exhaust_overdrafts();
     file.write_at(0, vec![1; 60_000].into()).await.unwrap();
     file.flush().await.unwrap();
     file.write_at(60_000, vec![2; 60_000].into()).await.unwrap();
@@ -250,14 +245,16 @@ async fn writes_of_any_lane_use_up_the_grant_before_enospc() {
 }
 
 #[tokio::test]
-async fn nothing_is_buffered_for_datanodes_that_give_no_grants() {
-    let (group, datanodes, _cluster, file) = one_file().await;
+async fn no_write_is_acknowledged_without_a_grant() {
+    let (group, datanodes) = small_cluster().await;
     set_fault(&datanodes, FaultMode::GrantsNothing);
-    file.write_at(0, "stored".into()).await.unwrap();
-    assert_eq!(seen_by_others(&group, file.inode()).await, b"stored");
-    file.set_sequential();
-    file.write_at(6, " at once".into()).await.unwrap();
-    assert_eq!(seen_by_others(&group, file.inode()).await, b"stored at once");
+    let operation_timeout = Duration::from_secs(2);
+    let cluster = connect(&group, Config { operation_timeout, ..Config::default() }).await;
+    let file = make(&cluster, "f").await;
+
+    let error = file.write_at(0, "refused".into()).await.unwrap_err();
+    assert!(error.code == ErrorCode::Timeout && error.detail.contains("grants no space"), "{error}");
+    assert_eq!(file.dirty_bytes(), 0);
 }
 
 #[tokio::test]
@@ -324,7 +321,7 @@ async fn fallocate_claims_of_open_files_add_up_to_enospc() {
 #[tokio::test]
 async fn an_unknown_quota_keeps_acknowledged_writes_and_then_gives_edquot() {
     for is_moved in [false, true] {
-        let (group, _datanodes, cluster, inside) = without_quota(LEVEL_0_3).await;
+        let (group, _datanodes, cluster, inside) = without_quota().await;
         let file = if is_moved { make(&cluster, "outside").await } else { inside };
         let stopped = crate::fake::StoppedClock::new();
         file.write_at(0, vec![1; 1000].into()).await.unwrap();
@@ -352,7 +349,7 @@ async fn a_claim_outlasts_a_quota_that_others_fill() {
         } else {
             file.check_room_for(0, 70_000).await.unwrap();
         }
-        make(&cluster, "d/other").await.write_at(0, vec![2; 100_000].into()).await.unwrap();
+        make(&cluster, "d/other").await.write_at(0, vec![2; 30_000].into()).await.unwrap();
         file.write_at(0, vec![3; 40_000].into()).await.unwrap();
         file.append(vec![3; 30_000].into()).await.unwrap();
         assert_eq!(file.write_at(70_000, "x".into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
@@ -428,7 +425,7 @@ async fn cached_pages_of_a_claim_are_kept_however_often_they_are_written() {
     set_fault(&datanodes, FaultMode::Well);
     group.fill(false);
     while file.flush().await.is_err() {}
-    assert!(seen_by_others(&group, file.inode()).await == [4; 150_000]);
+    assert!(committed_content(&group, file.inode()).await == [4; 150_000]);
 }
 
 #[tokio::test]
@@ -464,7 +461,7 @@ async fn a_rewrite_has_its_room_at_any_offset_and_after_an_allocation() {
         file.write_at(0, vec![1; 70_000].into()).await.unwrap();
         file.prepare_truncation().await.unwrap();
         file.truncate(0).await.unwrap();
-        make(&cluster, "d/other").await.write_at(0, vec![2; 100_000].into()).await.unwrap();
+        make(&cluster, "d/other").await.write_at(0, vec![2; 30_000].into()).await.unwrap();
         if allocates {
             file.check_room_for(500_000, 70_000).await.unwrap();
             file.take_quota_for(500_000, 570_000).await.unwrap();
@@ -493,25 +490,20 @@ async fn mapped_pages_overdraw_a_quota_and_the_next_hole_gets_edquot() {
 #[tokio::test]
 async fn a_mapping_gets_only_the_holes_whose_stores_the_leader_would_accept() {
     const PAGE: u64 = 4096;
-    for (level, room) in
-        [(LEVEL_0_2, 4 * PAGE), (LEVEL_0_3, 4 * PAGE + cairn_proto::limits::MAX_OVERDRAFT_FOR_HOLES)]
-    {
-        let (_group, _datanodes, cluster, file) = without_quota(level).await;
-        set_quota(&cluster, 4 * PAGE).await;
-        file.truncate(2 * room).await.unwrap();
-        assert!(file.has_holes_below_quota().await);
-        if level == LEVEL_0_3 {
-            file.admit_mapped_holes(0, 2 * room, true).await.expect("no page of root is rejected");
-            cluster.assume_user(fs::Cred::root());
-        }
-        file.admit_mapped_holes(0, room / 2, true).await.expect_err("a read-ahead");
-        for _ in 0..2 {
-            file.admit_mapped_holes(0, room, false).await.unwrap();
-            let refused = file.admit_mapped_holes(room, PAGE, false).await.unwrap_err();
-            assert_eq!(refused.code, ErrorCode::QuotaExceeded);
-            file.in_session(0).write_at(0, vec![1; PAGE as usize].into()).await.unwrap();
-            file.flush().await.unwrap();
-        }
+    let room = 4 * PAGE + cairn_proto::limits::MAX_OVERDRAFT_FOR_HOLES;
+    let (_group, _datanodes, cluster, file) = under_quota(4 * PAGE).await;
+    file.truncate(2 * room).await.unwrap();
+    assert!(file.has_holes_below_quota().await);
+    file.admit_mapped_holes(0, 2 * room, true).await.expect("no page of root is rejected");
+
+    cluster.assume_user(fs::Cred::root());
+    file.admit_mapped_holes(0, room / 2, true).await.expect_err("a read-ahead");
+    for _ in 0..2 {
+        file.admit_mapped_holes(0, room, false).await.unwrap();
+        let refused = file.admit_mapped_holes(room, PAGE, false).await.unwrap_err();
+        assert_eq!(refused.code, ErrorCode::QuotaExceeded);
+        file.in_session(0).write_at(0, vec![1; PAGE as usize].into()).await.unwrap();
+        file.flush().await.unwrap();
     }
 }
 
@@ -539,7 +531,7 @@ async fn mapped_pages_wait_for_the_buffer_while_their_file_has_a_name() {
         assert_eq!(written.is_err(), is_removed);
         if !is_removed {
             while file.flush().await.is_err() {}
-            assert!(seen_by_others(&group, file.inode()).await == [1; 4096]);
+            assert!(committed_content(&group, file.inode()).await == [1; 4096]);
         }
     }
 }
@@ -554,5 +546,5 @@ async fn mapped_pages_outlast_the_wait_for_a_grant() {
     file.in_session(0).write_at(0, vec![1; 4096].into()).await.unwrap();
     set_fault(&datanodes, FaultMode::Well);
     while file.flush().await.is_err() {}
-    assert!(seen_by_others(&group, file.inode()).await == [1; 4096]);
+    assert!(committed_content(&group, file.inode()).await == [1; 4096]);
 }

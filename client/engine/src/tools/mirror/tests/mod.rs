@@ -31,9 +31,7 @@ async fn start() -> Group {
     let first = Datanode::start(FaultMode::Well).await;
     let datanodes = [Datanode::sharing(FaultMode::Well, Arc::clone(&first.chunks)).await, first];
     datanodes.iter().for_each(|datanode| datanode.sealed.store(true, Ordering::Relaxed));
-    let group = Group::start(1, &datanodes).await;
-    group.upgrade(LEVEL_0_2);
-    group
+    Group::start(1, &datanodes).await
 }
 
 async fn end(group: &Group, path: &str) -> End {
@@ -365,7 +363,6 @@ async fn directories_that_overlap_are_refused_also_behind_a_symbolic_link() {
 #[tokio::test]
 async fn expired_states_go_although_the_round_fails_and_a_promotion_passes_the_quota() {
     let pair = Pair::new().await;
-    pair.groups[1].upgrade(cairn_proto::limits::FEATURE_LEVEL);
     for byte in 0..3 {
         pair.write("old", 0, vec![byte; 100]).await;
         pair.round(Options { keep: Duration::MAX, ..Options::default() }).await.unwrap();
@@ -384,7 +381,6 @@ async fn expired_states_go_although_the_round_fails_and_a_promotion_passes_the_q
 #[tokio::test]
 async fn the_files_of_an_owner_who_is_over_quota_are_mirrored_and_counted() {
     let (pair, root, owner) = (Pair::new().await, fs::Cred::root(), Some(fs::Owner::user(1001)));
-    pair.groups[1].upgrade(cairn_proto::limits::FEATURE_LEVEL);
     let limit = Some(fs::OwnerLimit { max_bytes: Some(1), max_inodes: Some(1) });
     let set = fs::SetOwnerQuota { owner, set: limit, ..Default::default() };
     pair.reader.set_owner_quota(&root, set).await.unwrap();
@@ -402,9 +398,8 @@ async fn the_files_of_an_owner_who_is_over_quota_are_mirrored_and_counted() {
 }
 
 #[tokio::test]
-async fn classes_and_aging_are_mirrored_if_the_target_supports_them() {
+async fn classes_and_aging_are_mirrored() {
     let pair = &Pair::new().await;
-    pair.groups[0].upgrade(cairn_proto::limits::LEVEL_0_4);
     pair.write("f", 0, vec![1]).await;
     let source = &pair.groups[0].client().await;
     let mirrored = |policy: &'static str| async move {
@@ -414,9 +409,6 @@ async fn classes_and_aging_are_mirrored_if_the_target_supports_them() {
         let copy = pair.reader.stat(&root, at(ROOT_INODE, "target/f"), false).await.unwrap();
         crate::Policy::of(&copy).to_string()
     };
-    assert_eq!(mirrored("1x@ssd").await, "1x");
-
-    pair.groups[1].upgrade(cairn_proto::limits::LEVEL_0_4);
     for policy in ["1x@ssd,1d:1x@hdd", "1x@hdd", "1x"] {
         assert_eq!(mirrored(policy).await, policy);
     }
@@ -425,7 +417,6 @@ async fn classes_and_aging_are_mirrored_if_the_target_supports_them() {
 #[tokio::test]
 async fn a_locked_snapshot_of_the_source_stays_until_its_lock_ends() {
     let pair = Pair::new().await;
-    pair.groups[0].upgrade(cairn_proto::limits::LEVEL_0_5);
     let name = Bytes::from(pair.round(Options::default()).await.unwrap().snapshot);
     let lock_for = async |lock_ms| {
         let at = Some(by_number(pair.directory));
@@ -444,4 +435,19 @@ async fn a_locked_snapshot_of_the_source_stays_until_its_lock_ends() {
     lock_for(0).await;
     pair.round(Options::default()).await.unwrap();
     assert_eq!(pair.snapshots().await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_source_or_a_target_that_is_too_old_is_refused_before_any_change() {
+    for old in 0..2 {
+        let pair = Pair::new().await;
+        pair.groups[old].report_levels(&[cairn_proto::limits::MIN_FEATURE_LEVEL - 1]);
+        let source = end(&pair.groups[0], SOURCE).await;
+
+        let error = round(&source, &pair.target().await, &Options::default()).await.unwrap_err();
+        assert!(error.code == ErrorCode::UnsupportedVersion && is_refusal(&error), "{error}");
+        assert!(pair.snapshots().await.is_empty());
+        let target = pair.reader.stat(&fs::Cred::root(), at(ROOT_INODE, TARGET), false).await;
+        assert_eq!(target.unwrap_err().code, ErrorCode::NotFound);
+    }
 }

@@ -46,7 +46,7 @@ async fn rewritten_files_share_entries_of_the_log_with_their_truncations() {
     assert_eq!(log.concat().len(), 2 * files.len());
     assert!(log.iter().all(|entry| entry.chunks(2).all(|pair| pair == ["t", "3"])), "{log:?}");
     assert!(log.len() < files.len() / 10, "{} entries", log.len());
-    assert_eq!(seen_by_others(&test.group, files[7].inode()).await, b"new");
+    assert_eq!(committed_content(&test.group, files[7].inode()).await, b"new");
 }
 
 #[tokio::test]
@@ -108,7 +108,6 @@ async fn no_later_change_is_applied_without_the_content_of_a_closed_file() {
 async fn a_closed_file_keeps_its_place_while_there_is_no_leader() {
     let (_, datanodes) = small_cluster().await;
     let group = Group::start(2, &datanodes).await;
-    group.upgrade(DELEGATED_TREES);
     let (operation_timeout, exclude_for) = (Duration::from_secs(3), Duration::ZERO);
     let cluster = connect(&group, Config { operation_timeout, exclude_for, ..delegating() }).await;
     let directory = mkdir(&cluster).await;
@@ -155,13 +154,13 @@ async fn recall_and_fsync_commit_the_truncation_of_an_open_file() {
         let file = synced(&test.cluster, directory, "f", "old").await;
         assert_eq!(file.truncate(0).await.unwrap().size, 0);
         test.cluster.sync_names().await.unwrap();
-        assert_eq!(seen_by_others(&test.group, file.inode()).await, b"old");
+        assert_eq!(committed_content(&test.group, file.inode()).await, b"old");
         assert_eq!(test.cluster.stat(&root(), at(directory, "f"), false).await.unwrap().size, 0);
         match is_recalled {
             true => test.hand_back(directory).await,
             false => drop(file.sync().await.unwrap()),
         }
-        assert_eq!(seen_by_others(&test.group, file.inode()).await, b"");
+        assert_eq!(committed_content(&test.group, file.inode()).await, b"");
     }
 }
 

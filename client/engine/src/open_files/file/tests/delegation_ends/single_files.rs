@@ -1,15 +1,12 @@
 //! Appends to a file that is delegated without its directory.
 
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
-
 use super::*;
 
 const CONTENT: &[u8] = b"abcdefghijklmnopqrst";
 
 /// Returns clients, of which the first has appended [`CONTENT`] to `/log` byte by byte.
-async fn with_log(level: u32, delegate_existing: bool, closes: bool) -> (Clients, File) {
+async fn with_log(delegate_existing: bool, closes: bool) -> (Clients, File) {
     let (group, datanodes) = small_cluster().await;
-    group.upgrade(level);
     let commit_after = Duration::from_secs(3600);
     let cluster = connect(&group, Config { delegate_existing, commit_after, ..delegating() }).await;
     let (other, file) = (group.client().await, create(&cluster, ROOT_INODE, "log").await);
@@ -23,19 +20,17 @@ async fn with_log(level: u32, delegate_existing: bool, closes: bool) -> (Clients
 }
 
 async fn with_buffered_appends() -> (Clients, File) {
-    let (test, file) = with_log(FEATURE_LEVEL, true, false).await;
+    let (test, file) = with_log(true, false).await;
     assert_eq!(file.dirty_bytes(), 12);
     (test, file)
 }
 
 #[tokio::test]
-async fn no_file_is_delegated_below_its_level_without_the_option_or_without_a_gain() {
-    for (level, is_on, closes) in
-        [(LEVEL_0_2, true, false), (FEATURE_LEVEL, false, false), (FEATURE_LEVEL, true, true)]
-    {
-        let (_test, file) = with_log(level, is_on, closes).await;
+async fn no_file_is_delegated_without_the_option_or_without_a_gain() {
+    for (is_on, closes) in [(false, false), (true, true)] {
+        let (_test, file) = with_log(is_on, closes).await;
         file.append("!".into()).await.unwrap();
-        assert_eq!(file.dirty_bytes(), 0, "{level} {is_on} {closes}");
+        assert_eq!(file.dirty_bytes(), 0, "{is_on} {closes}");
     }
 }
 
