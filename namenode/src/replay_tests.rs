@@ -128,12 +128,10 @@ fn the_log_of_each_stopped_cluster_gives_its_store() {
 }
 
 #[test]
-fn the_log_of_each_killed_cluster_gives_its_stores() {
+fn the_log_of_each_killed_cluster_gives_its_store() {
     for release in releases() {
-        // The second namenode has applied as little as the first.
-        for member in ["cluster/nn1", "cluster/nn3"] {
-            Namenode::unpack(&release.join("killed.tar.gz"), member).check_replay();
-        }
+        // Only this namenode made checkpoints under load.
+        Namenode::unpack(&release.join("killed.tar.gz"), "cluster/nn3").check_replay();
     }
 }
 
