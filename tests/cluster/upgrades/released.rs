@@ -1,6 +1,9 @@
-//! The stored cluster of each release opens with this version, and its upgrade waits to be finalized.
+//! The stored cluster of each release opens with this version, at the feature level of the last release.
 //!
 //! `tests/fixtures/released/` has these clusters, each with the list of what was in it.
+
+mod backups;
+mod killed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -11,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::limits::{FEATURE_LEVEL, MIN_FEATURE_LEVEL};
 use cairn_proto::version::VERSION;
 use serde_json::Value;
 
@@ -21,6 +24,19 @@ use crate::support::http_client::{metrics, servers};
 use crate::support::one_mount::can_mount;
 use crate::support::{Cluster, all_reachable, make_file, text};
 use crate::upgrades::upgrade::{DIRECTORY_VERSION, directory_version, versions};
+
+/// Format version of a namenode's directory at `MIN_FEATURE_LEVEL`, which the last release still opens.
+const MIN_DIRECTORY_VERSION: u64 = 11;
+
+/// The settings that `make.sh` stores, in the order of the releases that added them.
+const SETTINGS: [&str; 6] = [
+    "trash_keep_ms",
+    "repair_bytes_per_second",
+    "min_replicas",
+    "range_capabilities",
+    "trash_min_age_ms",
+    "trash_unlinks",
+];
 
 /// Returns the SHA-256 of each file.
 fn sha256(root: &Path, files: &[&str]) -> BTreeMap<String, String> {
@@ -53,13 +69,18 @@ pub fn start(release: &str) -> (Cluster, PathBuf) {
 /// As [`start`], and compares its files with the manifest.
 fn open(release: &str) -> (Cluster, PathBuf) {
     let (cluster, point) = start(release);
+    check_manifest(&cluster, &point, release);
+    (cluster, point)
+}
+
+fn check_manifest(cluster: &Cluster, point: &Path, release: &str) {
     let manifest = fs::read_to_string(fixture(release, "manifest.txt")).unwrap();
     let entries: Vec<Vec<&str>> =
         manifest.lines().filter(|line| line.contains('|')).map(|line| line.split('|').collect()).collect();
     let files: Vec<&str> =
         entries.iter().filter(|entry| entry[1].starts_with("regular")).map(|entry| entry[0]).collect();
     assert!(files.len() > 30, "the manifest lists {} files", files.len());
-    let sums = sha256(&point, &files);
+    let sums = sha256(point, &files);
     for entry in &entries {
         let path = entry[0];
         let found = fs::symlink_metadata(point.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
@@ -79,47 +100,61 @@ fn open(release: &str) -> (Cluster, PathBuf) {
         .filter_map(|line| line.split_once(' '))
         .filter(|(path, _)| path.contains(".snapshot"));
     for (path, sum) in snapshots {
-        assert_eq!(sha256(&point, &[path])[path], sum, "{path}");
+        assert_eq!(sha256(point, &[path])[path], sum, "{path}");
     }
     cluster.wait_healed();
     cluster.ok(&["fsck", "/"]);
-    (cluster, point)
 }
 
-/// Checks that the cluster still has the feature level and the directories of its release, and finalizes the upgrade.
-fn finalize(cluster: &Cluster, level: u32, directory: u64) {
+/// Checks that the cluster has the feature level and the directories of the last release, and returns its status.
+fn check_level(cluster: &Cluster) -> Value {
     let status = cluster.wait_for("all versions", |status| versions(status) == [VERSION]);
-    assert_eq!((&status["feature_level"], &status["finalize_due"]), (&level.into(), &true.into()));
-    assert_eq!(directory_version(cluster, "nn1"), directory, "its release can open it again");
+    assert_eq!(status["feature_level"], MIN_FEATURE_LEVEL);
+    assert_eq!(status["finalize_due"], true);
+
+    // A follower applies the rise after the leader.
+    cluster.wait_for("a directory that only the last release opens", |_| {
+        directory_version(cluster, "nn1") == MIN_DIRECTORY_VERSION
+    });
+    status
+}
+
+/// Checks what the leader's own rise of the feature level has left, and finalizes the upgrade.
+fn finalize(cluster: &Cluster) {
+    let status = check_level(cluster);
     let leader = &servers(cluster)[&cluster.leader()];
     let levels = || {
         let metrics = metrics(leader);
         (metrics["cairn_feature_level"], metrics["cairn_upgrade_finalize_due"])
     };
-    assert_eq!(levels(), (level.into(), 1.0));
+    assert_eq!(levels(), (MIN_FEATURE_LEVEL.into(), 1.0));
     let is_version = |name: &&String| name.starts_with("cairn_node_version{") && name.contains(VERSION);
     let nodes = ["namenodes", "datanodes"].map(|role| status[role].as_array().unwrap().len());
     assert_eq!(metrics(leader).keys().filter(is_version).count(), nodes[0] + nodes[1]);
 
-    check_owner_quotas_are_refused(cluster);
+    check_owner_totals(cluster);
 
     let printed = cluster.ok(&["admin", "finalize-upgrade"]);
-    assert_eq!(printed, format!("upgrade finalized: feature level {FEATURE_LEVEL}, was {level}\n"));
+    assert_eq!(
+        printed,
+        format!("upgrade finalized: feature level {FEATURE_LEVEL}, was {MIN_FEATURE_LEVEL}\n")
+    );
     assert!(cluster.ok(&["admin", "finalize-upgrade"]).starts_with("nothing to finalize"));
     assert_eq!(cluster.ok(&["events"]).matches(&format!("upgrade to {VERSION} finalized")).count(), 1);
     assert_eq!(levels(), (FEATURE_LEVEL.into(), 0.0));
     cluster.wait_for("a directory that no release opens", |_| {
         directory_version(cluster, "nn1") == DIRECTORY_VERSION
     });
-    check_owner_totals(cluster);
 }
 
-/// Checks that the commands for users and groups name the upgrade that they wait for.
-pub fn check_owner_quotas_are_refused(cluster: &Cluster) {
-    for line in ["quota set --user 1000 --bytes 1", "quota get --me", "quota ls --owners"] {
-        let refusal = cluster.fails(&Vec::from_iter(line.split(' ')));
-        assert!(refusal.contains("0.6.0") && refusal.contains("finalize-upgrade"), "{line}: {refusal}");
-    }
+/// Checks that the cluster has its own value for exactly these settings, besides the number of replicas.
+#[track_caller]
+fn check_changed_settings(cluster: &Cluster, stored: &[&str]) {
+    let settings: Vec<Value> = serde_json::from_str(&cluster.ok(&["config", "ls", "--json"])).unwrap();
+    let changed = settings.iter().filter(|setting| setting["changed"] == true);
+    let names: BTreeSet<&str> = changed.map(|setting| setting["name"].as_str().unwrap()).collect();
+
+    assert_eq!(names, stored.iter().copied().chain(["default_replication"]).collect());
 }
 
 /// Returns the bytes and inodes of each owner, such as `user 7`, from a walk over all names.
@@ -149,8 +184,9 @@ fn check_owner_totals(cluster: &Cluster) {
 
     let counted = || {
         let mut counted = BTreeMap::new();
-        for row in json(&["quota", "ls", "--owners", "--json"]).as_array().unwrap() {
-            assert_eq!(row["max_bytes"], Value::Null, "the refused limit was stored");
+        let rows = json(&["quota", "ls", "--owners", "--json"]);
+        // The default for users has no ID.
+        for row in rows.as_array().unwrap().iter().filter(|row| !row["id"].is_null()) {
             let owner = format!("{} {}", row["kind"].as_str().unwrap(), row["id"]);
             counted.insert(owner, ["bytes", "inodes"].map(|key| row[key].as_u64().unwrap()));
         }
@@ -163,15 +199,22 @@ fn check_owner_totals(cluster: &Cluster) {
     assert_eq!(json(&["fsck", "/", "--json"])["records"], Value::Array(Vec::new()));
 }
 
+fn check_6729d0d(cluster: &Cluster, _point: &Path) {
+    check_changed_settings(cluster, &SETTINGS[..1]);
+}
+
 #[test]
 fn the_stored_cluster_of_6729d0d_opens_whole() {
     if !can_open() {
         return;
     }
     let (cluster, point) = open("6729d0d");
-    assert!(cluster.fails(&["s3", "key", "create"]).contains("finalize-upgrade"));
-    finalize(&cluster, 0, 5);
+    check_6729d0d(&cluster, &point);
+    // The features of all releases need no finalized upgrade.
+    cluster.ok(&["quota", "set", "--user", "1000", "--bytes", "1G"]);
     cluster.ok(&["policy", "set", "2x", "/tree"]);
+
+    finalize(&cluster);
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }
@@ -236,14 +279,19 @@ fn check_objects(cluster: &Cluster) {
     assert!(parts.body == [vec![b'1'; 5 << 20], vec![b'2'; 70]].concat());
 }
 
+fn check_d235845(cluster: &Cluster, point: &Path) {
+    check_changed_settings(cluster, &SETTINGS[..2]);
+    check_state(cluster, point);
+    check_objects(cluster);
+}
+
 #[test]
 fn the_stored_cluster_of_d235845_opens_whole() {
     if !can_open() {
         return;
     }
     let (cluster, point) = open("d235845");
-    check_state(&cluster, &point);
-    check_objects(&cluster);
+    check_d235845(&cluster, &point);
 
     let leader = cluster.leader();
     let follower = ["nn1", "nn2", "nn3"].into_iter().find(|name| *name != leader).unwrap();
@@ -256,7 +304,7 @@ fn the_stored_cluster_of_d235845_opens_whole() {
     cluster.start(follower);
     cluster.wait_for("a healthy cluster", |status| all_reachable(status) && status["health"] == "healthy");
     assert!(cluster.ok(&["status"]).contains("run `cairn admin finalize-upgrade`"), "with exit code 0");
-    finalize(&cluster, 9, 6);
+    finalize(&cluster);
     check_parity(&cluster, &point, "dn1");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
@@ -269,17 +317,22 @@ fn check_state_of_0_2(cluster: &Cluster) {
     check_line(cluster, &["snapshot", "ls"], &["/twice"]);
 }
 
+fn check_c4d9b22(cluster: &Cluster, point: &Path) {
+    check_changed_settings(cluster, &SETTINGS[..2]);
+    check_state(cluster, point);
+    check_objects(cluster);
+    check_state_of_0_2(cluster);
+}
+
 #[test]
 fn the_stored_cluster_of_c4d9b22_opens_whole() {
     if !can_open() {
         return;
     }
     let (cluster, point) = open("c4d9b22");
-    check_state(&cluster, &point);
-    check_objects(&cluster);
-    check_state_of_0_2(&cluster);
+    check_c4d9b22(&cluster, &point);
     cluster.wait_for("all namenodes", all_reachable);
-    finalize(&cluster, 10, 7);
+    finalize(&cluster);
     check_parity(&cluster, &point, "dn1");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
@@ -298,20 +351,24 @@ fn check_state_of_0_3(cluster: &Cluster, etag: &str) {
     assert_eq!(overwritten.header("x-amz-meta-m"), None);
 }
 
+fn check_3ac985c(cluster: &Cluster, point: &Path) {
+    check_changed_settings(cluster, &SETTINGS[..4]);
+    check_state(cluster, point);
+    check_objects(cluster);
+    check_state_of_0_2(cluster);
+    check_state_of_0_3(cluster, "8aa11ed1ea3ebf6e856773ff9fab0ced-1");
+}
+
 #[test]
 fn the_stored_cluster_of_3ac985c_opens_whole() {
     if !can_open() {
         return;
     }
-    let etag = "8aa11ed1ea3ebf6e856773ff9fab0ced-1";
     let (cluster, point) = open("3ac985c");
-    check_state(&cluster, &point);
-    check_objects(&cluster);
-    check_state_of_0_2(&cluster);
-    check_state_of_0_3(&cluster, etag);
+    check_3ac985c(&cluster, &point);
     cluster.wait_for("all namenodes", all_reachable);
-    finalize(&cluster, 11, 8);
-    check_state_of_0_3(&cluster, etag);
+    finalize(&cluster);
+    check_3ac985c(&cluster, &point);
     check_parity(&cluster, &point, "dn3");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
@@ -336,7 +393,7 @@ fn is_in_trash(cluster: &Cluster, path: &str) -> bool {
     cluster.ok(&["trash", "ls", "--all"]).split_whitespace().any(|word| word == path)
 }
 
-/// Checks that the features of version 0.4.0 work without a later feature level.
+/// Checks that the features of version 0.4.0 work before the upgrade is finalized.
 fn use_features_of_0_4(cluster: &Cluster, point: &Path) {
     cluster.ok(&["policy", "set", "2x@ssd", "/twice/f"]);
     wait_for_replicas(cluster, &["/twice/f"], &["ssd"; 2]);
@@ -375,22 +432,26 @@ fn check_aging(cluster: &Cluster, point: &Path) {
     wait_for_replicas(cluster, &["/tree/aging/aged"], &["ssd"; 3]);
 }
 
+fn check_3906967(cluster: &Cluster, point: &Path) {
+    check_changed_settings(cluster, &SETTINGS);
+    check_state(cluster, point);
+    check_objects(cluster);
+    check_state_of_0_2(cluster);
+    check_state_of_0_3(cluster, "f61e77a4ca6820670f064ece4e36a669-1");
+    check_state_of_0_4(cluster);
+}
+
 #[test(smoke)]
 fn the_stored_cluster_of_3906967_opens_whole() {
     if !can_open() {
         return;
     }
-    let etag = "f61e77a4ca6820670f064ece4e36a669-1";
     let (cluster, point) = open("3906967");
-    check_state(&cluster, &point);
-    check_objects(&cluster);
-    check_state_of_0_2(&cluster);
-    check_state_of_0_3(&cluster, etag);
-    check_state_of_0_4(&cluster);
+    check_3906967(&cluster, &point);
     use_features_of_0_4(&cluster, &point);
 
     cluster.wait_for("all namenodes", all_reachable);
-    finalize(&cluster, 12, 9);
+    finalize(&cluster);
     check_state_of_0_4(&cluster);
     check_removed_names(&cluster, &point);
     check_trash_charge(&cluster);
@@ -440,30 +501,72 @@ fn check_revoked_session(cluster: &Cluster, point: &Path) {
     cluster.ok(&["rm", "-r", "/revoked"]);
 }
 
+fn check_77ca5ea(cluster: &Cluster, point: &Path) {
+    check_changed_settings(cluster, &SETTINGS);
+    check_state(cluster, point);
+    check_objects(cluster);
+    check_state_of_0_2(cluster);
+    check_state_of_0_3(cluster, "b2e8beec7863e014502e94370caeae82-1");
+    check_state_of_0_4(cluster);
+    check_state_of_0_5(cluster);
+}
+
 #[test]
 fn the_stored_cluster_of_77ca5ea_opens_whole() {
     if !can_open() {
         return;
     }
-    let etag = "b2e8beec7863e014502e94370caeae82-1";
     let (cluster, point) = open("77ca5ea");
-    check_state(&cluster, &point);
-    check_objects(&cluster);
-    check_state_of_0_2(&cluster);
-    check_state_of_0_3(&cluster, etag);
-    check_state_of_0_4(&cluster);
-    check_state_of_0_5(&cluster);
-    // The features of version 0.5.0 need no later feature level.
+    check_77ca5ea(&cluster, &point);
     cluster.ok(&["snapshot", "lock", "/snap", "first", "--for", "1h"]);
 
     cluster.wait_for("all namenodes", all_reachable);
-    finalize(&cluster, 13, 10);
+    finalize(&cluster);
     check_state_of_0_5(&cluster);
     check_removed_names(&cluster, &point);
     check_removed_tree(&cluster, &point);
     check_revoked_session(&cluster, &point);
 
     check_parity(&cluster, &point, "dn2");
+    drop(cluster);
+    fs::remove_dir(&point).expect("the mount point is free again");
+}
+
+/// Checks what `make.sh` stores since version 0.6.0.
+fn check_state_of_0_6(cluster: &Cluster) {
+    check_line(cluster, &["quota", "get", "--user", "1000"], &["7.0", "GiB", "ok"]);
+    check_line(cluster, &["quota", "get", "--group", "100"], &["4711", "ok"]);
+    check_line(cluster, &["quota", "get", "--user", "4400"], &["300%", "over"]);
+    check_line(cluster, &["quota", "ls", "--owners"], &["9.0", "GiB", "default"]);
+}
+
+fn check_1ccd2ee(cluster: &Cluster, point: &Path) {
+    check_changed_settings(cluster, &SETTINGS);
+    check_state(cluster, point);
+    check_objects(cluster);
+    check_state_of_0_2(cluster);
+    check_state_of_0_3(cluster, "f847cbeb3d929866f99b66c1fc9cf0c1-1");
+    check_state_of_0_4(cluster);
+    check_state_of_0_5(cluster);
+    check_state_of_0_6(cluster);
+}
+
+#[test]
+fn the_stored_cluster_of_1ccd2ee_opens_whole() {
+    if !can_open() {
+        return;
+    }
+    let (cluster, point) = open("1ccd2ee");
+    check_1ccd2ee(&cluster, &point);
+
+    cluster.wait_for("all namenodes", all_reachable);
+    finalize(&cluster);
+    check_state_of_0_6(&cluster);
+    check_removed_names(&cluster, &point);
+    check_removed_tree(&cluster, &point);
+    check_revoked_session(&cluster, &point);
+
+    check_parity(&cluster, &point, "dn3");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }
