@@ -178,7 +178,7 @@ mod tests {
         assert!(!text(&status, true, false).contains("Dead datanodes"));
         let suspect = DatanodeInfo { last_heard_ms: 5_000, ..node(3, Liveness::Suspect) };
         let status = ClusterStatus { datanodes: vec![suspect], ..status };
-        assert!(text(&status, true, true).contains("Last contact: 5.0 s ago (suspect)"));
+        assert!(text(&status, true, true).contains("Last contact: 5 s ago (suspect)"));
         assert_eq!(percent(1, 0), "0.00%");
     }
 }

@@ -1,6 +1,6 @@
 //! Draws the screen from a sample and the user's selection.
 
-use cairn_cli::output::{local_time, size};
+use cairn_cli::output::{local_time, size, span};
 use cairn_engine::fs::{DatanodeInfo, Event, Liveness};
 use cairn_ops::events::describe;
 use cairn_ops::health::{Health, counted};
@@ -400,15 +400,9 @@ fn datanode(width: u16, node: &DatanodeInfo, sample: &Sample, summary: &Summary)
     )
 }
 
-/// Formats a duration in at most seven characters.
+/// Returns the first number of a duration with its unit: the column has no room for the second.
 fn short_span(ms: u64) -> String {
-    match ms {
-        0..1_000 => format!("{ms} ms"),
-        1_000..120_000 => format!("{} s", ms / 1_000),
-        120_000..7_200_000 => format!("{} min", ms / 60_000),
-        7_200_000..172_800_000 => format!("{} h", ms / 3_600_000),
-        _ => format!("{} days", ms / 86_400_000),
-    }
+    Vec::from_iter(span(ms).split(' ').take(2)).join(" ")
 }
 
 fn key_bar(view: &View<'_>) -> Line<'static> {

@@ -23,14 +23,14 @@ fn settings_change_without_a_restart_and_outlive_the_leader() {
     let file = cluster.scratch("file");
     make_file(&file, 1000, 95);
     assert!(cluster.ok(&["config", "ls"]).contains("repair_bytes_per_second"));
-    assert_eq!(cluster.ok(&["config", "get", "dead_after_ms"]), "1 min 0 s\n");
+    assert_eq!(cluster.ok(&["config", "get", "dead_after_ms"]), "1 min\n");
     cluster.ok(&["config", "set", "default_replication", "2"]);
     cluster.ok(&["config", "set", "dead_after_ms", "3s"]);
     cluster.ok(&["put", text(&file), "/file"]);
     assert_eq!(cluster.ok(&["stat", "-c", "%r", "/file"]).trim(), "2");
     cluster.kill(&cluster.leader());
     cluster.leader();
-    assert_eq!(cluster.ok(&["config", "get", "dead_after_ms"]), "3.0 s\n");
+    assert_eq!(cluster.ok(&["config", "get", "dead_after_ms"]), "3 s\n");
     cluster.kill("dn2");
     // It would be suspect for a minute.
     cluster.wait_for("a dead datanode", |status| {
@@ -38,11 +38,11 @@ fn settings_change_without_a_restart_and_outlive_the_leader() {
             .as_array()
             .is_some_and(|nodes| nodes.iter().any(|node| node["liveness"] == "dead"))
     });
-    assert!(cluster.ok(&["events"]).contains("dead_after_ms = 3.0 s, by "));
+    assert!(cluster.ok(&["events"]).contains("dead_after_ms = 3 s, by "));
     assert!(cluster.fails(&["config", "set", "default_replication", "99"]).contains("not in 1..=16"));
     assert!(cluster.fails(&["config", "set", "nothing", "1"]).contains("`cairn config ls`"));
     cluster.ok(&["config", "unset", "dead_after_ms"]);
-    assert_eq!(cluster.ok(&["config", "get", "dead_after_ms"]), "1 min 0 s\n");
+    assert_eq!(cluster.ok(&["config", "get", "dead_after_ms"]), "1 min\n");
 }
 
 #[test]
