@@ -124,9 +124,7 @@ fn encoded(value: &[u8], encoding: &str) -> String {
 /// Parses a value: text, with or without quotes, `0x` and hexadecimal digits, or `0s` and base64.
 fn decoded(text: &str) -> Option<Vec<u8>> {
     if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-        let pairs = digits.as_bytes().as_chunks::<2>();
-        let byte = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        return pairs.1.is_empty().then(|| pairs.0.iter().map(byte).collect()).flatten();
+        return hex_simd::decode_to_vec(digits).ok();
     }
     if let Some(digits) = text.strip_prefix("0s").or_else(|| text.strip_prefix("0S")) {
         return BASE64_STANDARD.decode(digits).ok();

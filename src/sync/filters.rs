@@ -98,19 +98,14 @@ pub fn warning_of_blank_line(lines: &[Vec<u8>]) -> Option<String> {
     ))
 }
 
-/// Converts UTF-16 to UTF-8. `unit` gives the byte order.
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, &'static str> {
-    let units: Option<Vec<u16>> = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
-    let text = units.and_then(|units| String::from_utf16(&units).ok());
-    text.map(String::into_bytes).ok_or("the list is not valid UTF-16; save it as UTF-8")
-}
-
 fn split_lines(bytes: &[u8], ends_with_zero: bool) -> Result<Vec<Vec<u8>>, &'static str> {
+    const NOT_UTF16: &str = "the list is not valid UTF-16; save it as UTF-8";
+
     // Programs on Windows begin a file with a byte order mark.
     let text = match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => rest.to_vec(),
-        [0xff, 0xfe, rest @ ..] if !ends_with_zero => from_utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] if !ends_with_zero => from_utf16(rest, u16::from_be_bytes)?,
+        [0xff, 0xfe, rest @ ..] if !ends_with_zero => String::from_utf16le(rest).or(Err(NOT_UTF16))?.into(),
+        [0xfe, 0xff, rest @ ..] if !ends_with_zero => String::from_utf16be(rest).or(Err(NOT_UTF16))?.into(),
         _ => bytes.to_vec(),
     };
     if !ends_with_zero && text.contains(&0) {

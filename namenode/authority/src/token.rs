@@ -13,6 +13,8 @@ use crate::certificate::Fingerprint;
 const SECRET_BYTES: usize = 16;
 /// Length of the checksum that tells a mistyped token from a foreign one.
 const CHECK_BYTES: usize = 2;
+/// Number of bytes of its digest that name a token.
+const ID_BYTES: usize = 4;
 const ROLES: [TokenRole; 3] = [TokenRole::Namenode, TokenRole::Datanode, TokenRole::Client];
 
 /// A token as its bearer has it: `cairn-ROLE-` and the rest in Base64, so that no shell needs quotes.
@@ -42,7 +44,8 @@ pub fn digest(secret: &[u8]) -> Bytes {
 
 /// Returns the name under which a token is listed and revoked.
 pub fn id(digest: &[u8]) -> String {
-    digest.iter().take(4).fold("token-".to_owned(), |id, byte| format!("{id}{byte:02x}"))
+    let start = digest.get(..ID_BYTES).unwrap_or(digest);
+    format!("token-{}", hex_simd::encode_to_string(start, hex_simd::AsciiCase::Lower))
 }
 
 /// Returns the name of a role.

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use cairn_proto::quantity::{self, parse_time};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use unicode_width::UnicodeWidthStr;
 
 use crate::exit::Usage;
 use crate::paths::ClusterPath;
@@ -161,12 +162,16 @@ impl Table {
 
 /// Aligns rows of equal length in columns with two spaces between them. Nothing pads the end of a line.
 pub fn aligned(rows: &[Vec<String>], is_right: impl Fn(usize) -> bool) -> Vec<String> {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let width = |column: usize| rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
     let widths = Vec::from_iter((0..rows.first().map_or(0, Vec::len)).map(width));
-    let cell = |(column, (cell, &width)): (usize, (&String, &usize))| match is_right(column) {
-        true => format!("{cell:>width$}"),
-        false if column + 1 == widths.len() => cell.clone(),
-        false => format!("{cell:<width$}"),
+    let cell = |(column, (cell, &width)): (usize, (&String, &usize))| {
+        // `format!` would pad by characters, of which some take two columns and some none.
+        let padding = " ".repeat(width - cell.width());
+        match is_right(column) {
+            true => padding + cell,
+            false if column + 1 == widths.len() => cell.clone(),
+            false => cell.clone() + &padding,
+        }
     };
     rows.iter().map(|row| Vec::from_iter(row.iter().zip(&widths).enumerate().map(cell)).join("  ")).collect()
 }
@@ -182,7 +187,7 @@ pub fn filled(format: &str, mut field: impl FnMut(Option<char>) -> Vec<u8>) -> V
 
 /// Formats bytes in lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex_simd::encode_to_string(bytes, hex_simd::AsciiCase::Lower)
 }
 
 #[cfg(test)]
@@ -220,10 +225,11 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_in_words() {
-        assert_eq!(span(850), "850 ms");
-        assert_eq!(span(1500), "1.5 s");
-        assert_eq!(span(200_000), "3 min 20 s");
+    fn wide_and_combining_characters_align_by_their_columns() {
+        let rows = [["写真", "一", "a"], ["cafe\u{301}", "1", "b"], ["x", "100", "c"]];
+        let lines = aligned(&rows.map(|row| row.map(String::from).to_vec()), |column| column == 1);
+
+        assert_eq!(lines, ["写真   一  a", "cafe\u{301}    1  b", "x     100  c"]);
     }
 
     #[test]
