@@ -212,7 +212,7 @@ pub fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T> {
     toml::from_str(text).map_err(|error| {
         // The span of a missing key is a whole section, whose comments may hold anything.
         let rejected = error.span().and_then(|span| text.get(span)).filter(|part| !part.contains('\n'));
-        match rejected.and_then(invisible_character).or_else(|| advice(error.message())) {
+        match rejected.and_then(invisible_character).or_else(|| advice::<T>(text, error.span()?)) {
             Some(advice) => anyhow!("{}\n{advice}", error.to_string().trim_end()),
             None => anyhow!("{}", error.to_string().trim_end()),
         }
