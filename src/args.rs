@@ -136,12 +136,6 @@ pub enum Command {
     /// Back up all metadata, and restore a lost namenode group from a backup
     #[command(subcommand)]
     Metadata(commands::metadata::Metadata),
-    /// Name of `metadata backup` in the first release
-    #[command(hide = true)]
-    SnapshotMetadata(WithConnection<commands::metadata::SnapshotMetadata>),
-    /// Name of `metadata restore` in the first release
-    #[command(hide = true)]
-    RestoreMetadata(commands::metadata::RestoreMetadata),
     /// Finalize an upgrade, change the namenode group, or start a scrub
     #[command(subcommand)]
     Admin(commands::admin::Admin),

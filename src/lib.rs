@@ -165,10 +165,8 @@ async fn dispatch(cli: Cli) -> u8 {
         }
         Command::Report(on) => verb!("report", on, commands::report::run),
         Command::Balance(on) => verb!("balance", on, commands::balance::run),
-        Command::Metadata(Metadata::Backup(on)) | Command::SnapshotMetadata(on) => {
-            verb!("metadata backup", on, metadata::snapshot)
-        }
-        Command::Metadata(Metadata::Restore(args)) | Command::RestoreMetadata(args) => {
+        Command::Metadata(Metadata::Backup(on)) => verb!("metadata backup", on, metadata::snapshot),
+        Command::Metadata(Metadata::Restore(args)) => {
             logged("metadata restore", top.log.clone(), QUIET, Box::pin(metadata::restore(&top, args))).await
         }
         Command::Metadata(Metadata::Recover(args)) => {

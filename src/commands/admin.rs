@@ -13,8 +13,8 @@ use cairn_cli::quoting::one_line;
 use cairn_engine::fs::{ClusterStatus, NamenodeInfo};
 use cairn_engine::{Error, ErrorCode, control};
 use cairn_local_cluster::{ClusterSpec, local_config};
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
-use cairn_proto::version::UNREPORTED;
+use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::version;
 use cairn_transfer::pattern;
 use clap::{Args, Subcommand};
 use control::membership_request::Action;
@@ -138,27 +138,7 @@ fn namenodes_by<'a>(status: &'a ClusterStatus, name: &str) -> Vec<&'a NamenodeIn
 /// Removes a namenode from the group.
 pub async fn remove_namenode(client: Client, args: Namenode) -> Result<()> {
     let id = args.id(&client).await?;
-    check_old_leader(&client.cluster().status().await.map_err(refusal)?.namenodes, id)?;
     change(&client, Action::Remove, id).await.map(drop).map_err(refusal)
-}
-
-/// Refuses a removal that leaves no majority if the leader is of version 0.1.0, which would carry it out.
-fn check_old_leader(namenodes: &[NamenodeInfo], removed: u64) -> Result<()> {
-    let is_old = namenodes.iter().any(|node| node.leader && node.feature_level < LEVEL_0_2);
-    let is_voter = namenodes.iter().any(|node| node.id == removed && node.voter);
-    let (reachable, silent): (Vec<_>, Vec<_>) = namenodes
-        .iter()
-        .filter(|node| node.voter && node.id != removed)
-        .partition(|node| node.reachable || node.leader);
-    if is_old && is_voter && !silent.is_empty() && reachable.len() <= silent.len() {
-        bail!(
-            "namenode {removed} is not removed: the others would have no majority while namenode {} ({}) does not \
-             answer; start that one, or remove it instead",
-            silent[0].id,
-            one_line(&silent[0].address)
-        );
-    }
-    Ok(())
 }
 
 /// Transfers leadership to a namenode, and waits until it leads.
@@ -189,7 +169,7 @@ pub async fn finalize_upgrade(client: Client, _: FinalizeUpgrade) -> Result<()> 
         Err(error) if error.code == ErrorCode::Malformed => {
             let status = client.cluster().status().await.map_err(refusal)?;
             let leader = status.namenodes.into_iter().find(|node| node.leader).unwrap_or_default();
-            return Err(old_leader(&leader, UNREPORTED));
+            return Err(old_leader(&leader, &version::of_level(leader.feature_level)));
         }
         reply => reply.map_err(refusal)?,
     };
@@ -248,16 +228,6 @@ mod tests {
         assert!(is_outdated(old, &group([old, 0])) && is_outdated(old, &group([old, old])));
         assert!(is_outdated(new, &group([new, new + 1])));
         assert!(!is_outdated(new, &group([new, 0])));
-    }
-
-    #[test]
-    fn with_an_old_leader_only_the_silent_one_of_three_can_be_removed() {
-        let node =
-            |id| NamenodeInfo { id, voter: true, leader: id == 1, reachable: id != 3, ..Default::default() };
-        let mut group = [1, 2, 3].map(node);
-        assert_eq!([1, 2, 3].map(|id| check_old_leader(&group, id).is_ok()), [false, false, true]);
-        group[2].reachable = true;
-        assert!(check_old_leader(&group, 2).is_ok());
     }
 
     #[test]

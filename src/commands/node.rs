@@ -153,28 +153,18 @@ async fn change(
 async fn set_all(client: &Client, named: &Named, request: control::SetDatanodeRequest) -> Vec<u32> {
     let nodes = Vec::from_iter(named.keys().copied());
     let Some((&node, others)) = nodes.split_first() else { return nodes };
-    let request = control::SetDatanodeRequest { uid: Some(client.cred().uid), ..request };
-    let all = control::SetDatanodeRequest { node, others: others.to_vec(), ..request.clone() };
-    let mut done = match client.cluster().set_datanodes(all).await {
-        Ok(changed) => changed,
-        Err(error) => {
-            let names = Vec::from_iter(named.values().map(String::as_str)).join(", ");
-            client.report.failed(one_line(&format!("{names}: {error}")));
-            return Vec::new();
-        }
+    let uid = Some(client.cred().uid);
+    let request = control::SetDatanodeRequest { node, others: others.to_vec(), uid, ..request };
+
+    let why = match client.cluster().set_datanodes(request).await {
+        Ok(changed) if !changed.is_empty() => return changed,
+        // `--wait` must not take that for a finished decommissioning.
+        Ok(_) => "the leader has not confirmed the change; upgrade it, and see `cairn status`".into(),
+        Err(error) => error.to_string(),
     };
-    if !done.is_empty() {
-        return done;
-    }
-    // A leader of an earlier version changes one at a time, and has changed the first.
-    done.push(node);
-    for &node in others {
-        match client.cluster().set_datanode(control::SetDatanodeRequest { node, ..request.clone() }).await {
-            Ok(()) => done.push(node),
-            Err(error) => client.report.failed(one_line(&format!("{}: {error}", named[&node]))),
-        }
-    }
-    done
+    let names = Vec::from_iter(named.values().map(String::as_str)).join(", ");
+    client.report.failed(one_line(&format!("{names}: {why}")));
+    Vec::new()
 }
 
 /// Returns the datanodes that a command is about.

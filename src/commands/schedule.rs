@@ -11,7 +11,7 @@ use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_cli::timeouts::millis;
 use cairn_engine::fs;
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_5, MAX_SCHEDULE_KEEP};
+use cairn_proto::limits::MAX_SCHEDULE_KEEP;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -74,12 +74,7 @@ impl Change {
 /// Changes or lists schedules of snapshots.
 pub async fn snapshots(client: Client, args: SnapshotSchedule) -> Result<()> {
     let request = args.change.request()?;
-    require_level(&client).await?;
-
     let lock_ms = args.lock.map(millis).or(args.break_lock.then_some(0));
-    if lock_ms.is_some() && client.cluster().fs_stats().await?.feature_level < LEVEL_0_5 {
-        bail!("the cluster has no locks yet: upgrade its namenodes, then run `cairn admin finalize-upgrade`");
-    }
 
     match (request, &args.directory) {
         (None, _) if args.break_lock => {
@@ -110,7 +105,6 @@ pub async fn snapshots(client: Client, args: SnapshotSchedule) -> Result<()> {
 /// Changes or shows the schedule of the metadata's backups.
 pub async fn backups(client: Client, args: BackupSchedule) -> Result<()> {
     let request = args.change.request()?;
-    require_level(&client).await?;
     if let Some(request) = request {
         client.cluster().mutate(client.cred(), fs::mutation::Op::SetSchedule(request)).await?;
         return Ok(());
@@ -118,16 +112,6 @@ pub async fn backups(client: Client, args: BackupSchedule) -> Result<()> {
     let mut found = fetch(&client).await?;
     found.retain(|info| info.directory == 0);
     list(&client, &found, args.change.json, "cairn metadata schedule --every 1h --keep 24")
-}
-
-/// Refuses a cluster in which a namenode may not know schedules.
-async fn require_level(client: &Client) -> Result<()> {
-    if client.cluster().fs_stats().await?.feature_level < LEVEL_0_2 {
-        bail!(
-            "the cluster has no schedules yet: upgrade its namenodes, then run `cairn admin finalize-upgrade`"
-        );
-    }
-    Ok(())
 }
 
 async fn fetch(client: &Client) -> Result<Vec<fs::ScheduleInfo>> {

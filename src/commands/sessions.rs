@@ -17,7 +17,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::List;
-use super::traffic::{self, RATES, cells, counts_json, users_of};
+use super::traffic::{RATES, cells, counts_json, users_of};
 use crate::names::Names;
 
 /// Interval at which `cairn sessions end` asks whether the session is over.
@@ -82,8 +82,8 @@ type Row<'a> = (SessionInfo, Option<&'a ClientTraffic>);
 
 /// Lists the clients: those with a session, and then those without one, except this command.
 pub async fn run(client: Client, args: List) -> Result<()> {
-    let (sessions, list) =
-        (client.cluster().all_sessions().await?, traffic::fetch(client.cluster(), 0).await?);
+    let sessions = client.cluster().all_sessions().await?;
+    let list = client.cluster().traffic(0).await?;
     let own = format!("cairn-sessions@{}:{} ", cairn_cli::client::host_name(), std::process::id());
     let rows = rows(sessions, &list, &own);
     if args.json {
@@ -218,12 +218,12 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_all_versions_are_described() {
+    fn a_description_is_taken_apart_as_far_as_it_goes() {
         let mount = Description::parse("cairn-mount@web1:4711 0.2.0 /mnt/with blank");
         assert_eq!((mount.program, mount.host, mount.pid), ("mount", "web1", "4711"));
         assert_eq!((mount.version, mount.place), ("0.2.0", "/mnt/with blank"));
-        let old = Description::parse("cairn-put@web1:4711");
-        assert_eq!((old.program, old.pid, old.version), ("put", "4711", ""));
+        let short = Description::parse("cairn-put@web1:4711");
+        assert_eq!((short.program, short.pid, short.version), ("put", "4711", ""));
         assert_eq!(Description::parse("anything").program, "anything");
     }
 }

@@ -390,16 +390,16 @@ mod tests {
     #[test]
     fn an_upgrade_is_shown_and_leaves_the_cluster_healthy() {
         let mut status = cluster();
-        status.fs.as_mut().unwrap().feature_level = 9;
-        assert!(render(&status).contains("up     0.1.0 "), "a leader that reports no version");
-        (status.namenodes[0].version, status.namenodes[0].feature_level) = ("0.2.0".into(), 10);
+        status.fs.as_mut().unwrap().feature_level = 14;
+        status.namenodes[0].version = "0.7.0".into();
+        status.namenodes[0].feature_level = 15;
         let text = render(&status);
-        assert!(text.contains("healthy") && text.contains("up     0.2.0 "), "{text}");
-        assert!(text.contains("feature level 9; all namenodes support 10: run `cairn admin fin"), "{text}");
+        assert!(text.contains("healthy") && text.contains("up     0.7.0 "), "{text}");
+        assert!(text.contains("feature level 14; all namenodes support 15: run `cairn admin fin"), "{text}");
         status.namenodes.push(fs::NamenodeInfo { id: 2, ..Default::default() });
-        assert!(render(&status).ends_with("the upgrade to level 10 waits for namenode 2\n"));
-        status.fs.as_mut().unwrap().feature_level = 10;
-        assert!(render(&status).ends_with("feature level 10\n"));
+        assert!(render(&status).ends_with("the upgrade to level 15 waits for namenode 2\n"));
+        status.fs.as_mut().unwrap().feature_level = 15;
+        assert!(render(&status).ends_with("feature level 15\n"));
     }
 
     #[test]

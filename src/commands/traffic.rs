@@ -6,7 +6,6 @@ use cairn_cli::exit::Usage;
 use cairn_cli::output::{self, Table};
 use cairn_cli::quoting::one_line;
 use cairn_engine::fs::{ClientTraffic, SetUserLimit, TrafficCounts, TrafficList, UserLimit, UserTraffic};
-use cairn_engine::{Cluster, ErrorCode};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -77,7 +76,7 @@ pub async fn limit(client: Client, args: Limit) -> Result<()> {
 
 /// Returns the number of a user. A certificate's name comes first, as in the lists.
 async fn find(client: &Client, names: &Names, name: &str) -> Result<u32> {
-    let seen = fetch(client.cluster(), 0).await?.users;
+    let seen = client.cluster().traffic(0).await?.users;
     let certified = seen.iter().find(|user| !name.is_empty() && user.name == name).map(|user| user.user);
     match name.parse().ok().or(certified).or_else(|| names.id(name, false)) {
         Some(user) => Ok(user),
@@ -114,14 +113,6 @@ pub async fn run(client: Client, args: List) -> Result<()> {
 
 /// Headers of the [`cells`] of rates.
 pub const RATES: [&str; 3] = [">requests/s", ">read/s", ">written/s"];
-
-/// Returns the busiest users and clients; none if the leader is too old to count them.
-pub async fn fetch(cluster: &Cluster, limit: u32) -> cairn_engine::Result<TrafficList> {
-    match cluster.traffic(limit).await {
-        Err(error) if error.code == ErrorCode::NotSupported => Ok(TrafficList::default()),
-        list => list,
-    }
-}
 
 /// Returns the name in a user's certificate, else that which the number has here.
 pub fn name_of(user: &UserTraffic, names: &mut Names) -> String {

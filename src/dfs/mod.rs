@@ -80,7 +80,7 @@ fn help(names: &[OsString]) -> u8 {
 
 /// Runs a verb.
 pub async fn run(client: Client, request: Request) -> Result<()> {
-    let client = Client { files: client.files.clone().following_hdfs().await, ..client };
+    let client = Client { files: client.files.clone().following_hdfs(), ..client };
     match request.verb.name {
         "ls" | "lsr" => listing::ls(&client, &request).await,
         "stat" => listing::stat(&client, &request).await,

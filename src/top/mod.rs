@@ -37,7 +37,6 @@ use self::keys::{Action, Selection};
 use self::sample::Sample;
 use self::terminal::{Input, Screen};
 use crate::commands::status_text::printable;
-use crate::commands::traffic;
 use crate::names::Names;
 
 /// Time without an answer after which the cluster is shown as unreachable.
@@ -95,9 +94,8 @@ impl StatusPoller {
         let before = self.before.as_ref().map(|(status, at)| (status, now.duration_since(*at)));
         let sample = Sample::of(status.clone(), before);
         self.before = Some((status, now));
-        let list = traffic::fetch(&self.cluster, BUSIEST)
-            .await
-            .map_err(|error| anyhow!(one_line(&error.to_string())))?;
+        let list =
+            self.cluster.traffic(BUSIEST).await.map_err(|error| anyhow!(one_line(&error.to_string())))?;
         let names = match self.names.take() {
             Some(names) => names,
             None => Names::load(&Client::from_cluster(self.cluster.clone(), "top")).await,

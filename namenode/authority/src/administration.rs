@@ -14,7 +14,7 @@ use crate::certificate::Certificate;
 use crate::holder::{
     MACHINE_SUFFIX, awaited, is_machine_user, is_valid, machine_of, machine_user, needs_signer,
 };
-use crate::narrowing::{narrow, require_stated_rights};
+use crate::narrowing::narrow;
 use crate::signer::{self, SIGNER_LIFE};
 use crate::token::{self, JoinToken, role_name};
 use crate::{Decision, authority, change, current, invalid, nanoseconds, records, refused, renewal, stored};
@@ -61,7 +61,6 @@ pub fn administer(
         None => return Ok(Decision { reply: list(view, authority, context.now_ns)?, change: None }),
         Some(Action::CreateToken(request)) => create_token(view, &authority, request, None, context)?,
         Some(Action::CreateTokenWithRight(request)) => {
-            require_stated_rights(view)?;
             let right = Some(request.right.parse().map_err(invalid)?);
             create_token(view, &authority, &request.token.clone().unwrap_or_default(), right, context)?
         }

@@ -12,11 +12,12 @@ use cairn_proto::fs::{Holder, Token, TokenRole};
 use rustls_pki_types::ServerName;
 
 use crate::holder::{self, MACHINE_SUFFIX, is_machine_user, is_valid, machine_user, right_of};
-use crate::narrowing::{raised_for, require_stated_rights};
+use crate::narrowing::raised_for;
 use crate::token::{digest, role_name};
 use crate::{Decision, authority, change, common_files, current, invalid, records, refused, stored};
 
-/// The words by which a client recognizes the refusal of a revoked key. Released namenodes send them, too.
+/// The words by which a client recognizes the refusal of a revoked key. They are part of the protocol: 0.6.0
+/// sends no other sign of it, and looks for no other.
 pub const KEY_REVOKED: &str = "was revoked; remove";
 /// Maximum number of addresses in a certificate.
 const MAX_ADDRESSES: usize = 32;
@@ -78,7 +79,7 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
     }
     let mut token = usable(token, request.role(), now_ns)?;
     let (all, mut holders) = (stored(records::holders(view))?, wanted(request, &token.user)?);
-    let (mut is_repeated, states_rights) = (true, require_stated_rights(view).is_ok());
+    let mut is_repeated = true;
     for holder in &mut holders {
         let known =
             all.iter().find(|known| known.name == holder.name && known.public_key == holder.public_key);
@@ -87,13 +88,11 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
             holder.uri.clone_from(&known.uri);
         }
         check_free(holder, known, &all, !token.user.is_empty(), now_ns)?;
-        if states_rights {
-            holder.admitted_by.clone_from(&token.maker);
-            if !token.user.is_empty() {
-                holder.machine.clone_from(&request.name);
-            }
-            state_right(holder, known.filter(|known| is_valid(known, now_ns)), &token)?;
+        holder.admitted_by.clone_from(&token.maker);
+        if !token.user.is_empty() {
+            holder.machine.clone_from(&request.name);
         }
+        state_right(holder, known.filter(|known| is_valid(known, now_ns)), &token)?;
         is_repeated &= known.is_some_and(|known| known.token == digest);
         holder.certificates = known.map(|known| known.certificates.clone()).unwrap_or_default();
         (holder.life_ms, holder.token) = (authority.certificate_life_ms, digest.clone());

@@ -7,18 +7,12 @@ use cairn_host::tls::peer::CertificateIdentity;
 use cairn_host::tls::right::Right;
 use cairn_metadata::store::View;
 use cairn_proto::fs::{Authority, ChangeAuthority, Holder, RightLimit, Token};
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::administration::Context;
 use crate::certificate::Certificate;
 use crate::holder::{identity, is_machine_user, is_valid, right_of};
 use crate::{change, invalid, records, refused, stored};
-
-/// Fails while a namenode may be of a version that would ignore a stated right.
-pub(crate) fn require_stated_rights(view: &dyn View) -> Result<()> {
-    cairn_metadata::require_level(&stored(cairn_metadata::meta(view))?.unwrap_or_default(), LEVEL_0_3)
-}
 
 /// Limits all certificates and tokens of a user to a right.
 pub(crate) fn narrow(
@@ -27,7 +21,6 @@ pub(crate) fn narrow(
     request: &RightLimit,
     context: Context<'_>,
 ) -> Result<ChangeAuthority> {
-    require_stated_rights(view)?;
     let (name, right) = (format!("user {}", request.name), request.right.parse::<Right>().map_err(invalid)?);
     let mut holders = stored(records::holders_named(view, &name))?;
     holders.retain(|holder| is_valid(holder, context.now_ns));

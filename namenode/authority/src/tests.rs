@@ -5,6 +5,7 @@ mod rights;
 use std::time::Duration;
 
 use cairn_host::tls::peer::CertificateIdentity;
+use cairn_host::tls::right::Right;
 use cairn_metadata::memory::MemoryStore;
 use cairn_metadata::store::{Durability, Store, View};
 use cairn_proto::Result;
@@ -14,6 +15,7 @@ use cairn_proto::control::{
 };
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, Authority, ChangeAuthority, NamenodeInfo, TokenRole, outcome};
+use cairn_proto::limits::MIN_FEATURE_LEVEL;
 
 use crate::administration::{Context, administer};
 use crate::certificate::{Certificate, is_current, list_number, revoked_serials};
@@ -41,7 +43,7 @@ impl Cluster {
                 ..Default::default()
             }))
             .unwrap();
-        cluster.apply(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: 10 })).unwrap();
+        cluster.apply(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: MIN_FEATURE_LEVEL })).unwrap();
         let signers = vec![signer::create("test", signer::SIGNER_LIFE, None, cluster.now_ns).unwrap()];
         let authority =
             Some(Authority { signers, certificate_life_ms: LIFE_S as u64 * 1000, ..Default::default() });
@@ -401,7 +403,7 @@ fn a_datanode_gains_the_role_of_a_client_and_keeps_it() {
         let secret = cluster.token(role, 1, "").secret.to_vec().into();
         let chains = cluster.enroll(&EnrollRequest { secret, role: role.into(), ..machine.clone() }).unwrap();
         read(chains.last().unwrap()).identity
-            == Some(enrollment::identities("h4", TokenRole::Client).unwrap().1)
+            == Some(enrollment::identities("h4", TokenRole::Client).unwrap().1.stating(Some(Right::Proxy)))
     };
     assert_eq!(
         [TokenRole::Datanode, TokenRole::Client, TokenRole::Datanode].map(is_proxy),

@@ -18,7 +18,6 @@ use cairn_cli::path_error::PathError;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::{DirEntry, Location, WalkError};
 use cairn_engine::{ErrorCode, fs};
-use cairn_proto::limits::LEVEL_0_6;
 use cairn_transfer::pattern;
 use cairn_transfer::tree::{Entry, Walk};
 use clap::Args;
@@ -111,10 +110,8 @@ impl Check {
             }
             self.findings.lock().garbage = Some(garbage);
             self.findings.lock().add(in_records);
-            if status.fs.as_ref().is_some_and(|fs| fs.feature_level >= LEVEL_0_6) {
-                let in_totals = leaks::owner_totals(&self.client).await?;
-                self.findings.lock().add(in_totals);
-            }
+            let in_totals = leaks::owner_totals(&self.client).await?;
+            self.findings.lock().add(in_totals);
             if status.restore.is_some() {
                 found.retain(|one| one.find != findings::Find::StrayReplica);
                 self.client.report.note("replicas without a record are kept until `cairn metadata accept`");

@@ -39,7 +39,7 @@ pub struct Set {
     #[command(flatten)]
     owner: OwnerArgs,
     /// Maximum number of files and directories below each, at any depth, or of the owner
-    #[arg(short, long = "inodes", alias = "names", value_name = "N")]
+    #[arg(short, long = "inodes", value_name = "N")]
     names: Option<u64>,
     /// Maximum size of their files, such as 500M or 2T; replicas do not count
     #[arg(short, long, value_name = "SIZE", value_parser = output::parse_size)]
@@ -58,7 +58,7 @@ pub struct Clear {
     #[command(flatten)]
     owner: OwnerArgs,
     /// Only the limit on files and directories
-    #[arg(short, long = "inodes", alias = "names")]
+    #[arg(short, long = "inodes")]
     names: bool,
     /// Only the limit on bytes
     #[arg(short, long)]

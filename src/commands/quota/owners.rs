@@ -2,26 +2,20 @@
 
 use std::cmp::Reverse;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::exit::Usage;
 use cairn_cli::output::{self, Table};
 use cairn_cli::quoting::one_line;
 use cairn_engine::fs::owner::Id;
 use cairn_engine::fs::{ListOwners, Owner, OwnerLimit, OwnerList, OwnerUsage, SetOwnerQuota};
-use cairn_engine::{Error, ErrorCode};
 use cairn_ops::owner_quota::{self, Label};
-use cairn_proto::session_name;
 use cairn_proto::sort::SharedSort;
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::percent;
-use crate::commands::sessions::Description;
 use crate::names::Names;
-
-/// Major and minor number of the first version whose clients enforce the limits.
-const FIRST_ENFORCING_VERSION: [u32; 2] = [0, 6];
 
 /// The options that name an owner instead of directories.
 #[derive(Args)]
@@ -78,10 +72,7 @@ pub async fn change(client: &Client, args: &OwnerArgs, request: SetOwnerQuota, j
     let mut names = Names::try_load(client).await?;
     let owner = args.resolve(&names)?;
     let request = SetOwnerQuota { owner: Some(owner), ..request };
-    client.cluster().set_owner_quota(client.cred(), request).await.map_err(explained)?;
-    if request.set.is_some() {
-        warn_of_old_clients(client).await;
-    }
+    client.cluster().set_owner_quota(client.cred(), request).await?;
 
     let report = match owner.id {
         Some(Id::DefaultUser(_)) => over_default(list_all(client).await?),
@@ -96,28 +87,6 @@ pub async fn change(client: &Client, args: &OwnerArgs, request: SetOwnerQuota, j
             .note(format!("over the limit now: {over}; they get no new files until they have made room"));
     }
     report.print(client, &mut names, json)
-}
-
-/// Says if clients are connected that let files grow beyond a limit.
-async fn warn_of_old_clients(client: &Client) {
-    // The limit is set, so a failure here is not one of the command.
-    let sessions = client.cluster().all_sessions().await.unwrap_or_default();
-    if sessions.iter().any(|session| ignores_limits(&session.client)) {
-        client.report.note(
-            "the limit does not stop all writes: mounts or gateways before 0.6.0 are connected, and let files \
-             grow; find them with `cairn sessions`, and upgrade them",
-        );
-    }
-}
-
-/// Whether the client of the session with this name is too old to enforce limits.
-fn ignores_limits(session: &str) -> bool {
-    let numbers = Description::parse(session).version.split('.').map_while(|number| number.parse().ok());
-    match Vec::from_iter(numbers)[..] {
-        [major, minor, ..] => [major, minor] < FIRST_ENFORCING_VERSION,
-        // The first mounts name no version. A program that uses the library chooses its own name.
-        _ => session_name::is_mount(session),
-    }
 }
 
 /// Shows one owner, or the default.
@@ -158,7 +127,7 @@ fn caller(client: &Client) -> Owner {
 
 async fn list_one(client: &Client, owner: Owner) -> Result<OwnerList> {
     let request = ListOwners { owners: vec![owner], ..ListOwners::default() };
-    client.cluster().list_owners(client.cred(), request).await.map_err(explained)
+    Ok(client.cluster().list_owners(client.cred(), request).await?)
 }
 
 async fn list_all(client: &Client) -> Result<OwnerList> {
@@ -166,23 +135,13 @@ async fn list_all(client: &Client) -> Result<OwnerList> {
     loop {
         let after = all.owners.last().and_then(|usage| usage.owner);
         let request = ListOwners { after, ..ListOwners::default() };
-        let page = client.cluster().list_owners(client.cred(), request).await.map_err(explained)?;
+        let page = client.cluster().list_owners(client.cred(), request).await?;
 
         all.owners.extend(page.owners);
         all.is_counting |= page.is_counting;
         if !page.has_more {
             return Ok(OwnerList { default_limit: page.default_limit, ..all });
         }
-    }
-}
-
-/// Names the feature that the cluster lacks: the other forms of the command work there.
-fn explained(error: Error) -> anyhow::Error {
-    match error.code {
-        ErrorCode::NotSupported => {
-            anyhow!("quotas of users and groups need a finalized upgrade to 0.6.0; {}", error.detail)
-        }
-        _ => error.into(),
     }
 }
 
@@ -296,18 +255,6 @@ mod tests {
         let report = over_default(OwnerList { owners, default_limit: Some(LIMIT), ..OwnerList::default() });
 
         assert_eq!((report.default_limit, report.owners), (Some(LIMIT), vec![user(1002, 101)]));
-    }
-
-    #[test]
-    fn only_clients_before_0_6_ignore_limits() {
-        for old in ["cairn-mount@a:1 0.5.0 /mnt", "cairn-s3@a:1 0.2.0", "cairn-mount@a:1"] {
-            assert!(ignores_limits(old), "{old}");
-        }
-        for other in
-            ["cairn-mount@a:1 0.6.0 /mnt", "cairn-hdfs@a:1 0.10.0", "cairn-s3@a:1 1.0.0", "my program"]
-        {
-            assert!(!ignores_limits(other), "{other}");
-        }
     }
 
     #[test]

@@ -117,8 +117,8 @@ async fn create(
     let (uid, gid) = numbers(client, own, args.user.as_deref()).await?;
     let (found, region) = gateway(client, connection).await?;
     let endpoint = args.endpoint.or(found).unwrap_or_default();
-    // Without an address, programs would send their data to Amazon. An older cluster refuses the key, and says why.
-    if endpoint.is_empty() && client.cluster().supports_transactions().await {
+    // Without an address, programs would send their data to Amazon.
+    if endpoint.is_empty() {
         bail!(
             "no key created: no S3 gateway runs that this machine can reach; start one (`cairn s3`, or `cairn cluster add s3`), or give --endpoint URL"
         );

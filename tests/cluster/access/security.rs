@@ -169,7 +169,7 @@ fn a_user_is_no_node_and_a_node_no_user() {
     // administration.
     refused(&run_as(&cluster, Some(&datanode), &["ls", "/"]));
     refused(&run_as(&cluster, Some(&anna), &["admin", "scrub"]));
-    refused(&run_as(&cluster, Some(&anna), &["snapshot-metadata", text(&cluster.scratch("names"))]));
+    refused(&run_as(&cluster, Some(&anna), &["metadata", "backup", text(&cluster.scratch("names"))]));
     works(&cluster, "after");
 }
 

@@ -20,7 +20,7 @@ fn a_lost_group_of_namenodes_begins_anew_from_a_backup() {
     make_tree(&again, 60, 1 << 18, 3);
     cluster.ok(&["put", text(&before), "/before"]);
     let backup = cluster.scratch("backup");
-    let printed = cluster.ok(&["snapshot-metadata", text(&backup)]);
+    let printed = cluster.ok(&["metadata", "backup", text(&backup)]);
     assert!(printed.contains("verified"), "{printed}");
     assert_eq!(mode(&backup), 0o600, "it holds the keys of the cluster");
     // Changes by the lost group after the backup, including newly allocated numbers, must do no harm.
@@ -32,7 +32,7 @@ fn a_lost_group_of_namenodes_begins_anew_from_a_backup() {
     let address = &first_address(&cluster);
     let home = cluster.dir().join("nn1");
     let restore_as = |from: &Path, address: &str| {
-        cluster.run(&["restore-metadata", text(from), "--dir", text(&home), "--advertise", address])
+        cluster.run(&["metadata", "restore", text(from), "--dir", text(&home), "--advertise", address])
     };
     let refused = restore_as(&backup, "nowhere");
     assert!(refused.status.code() == Some(2) && !home.exists(), "{refused:?}");
@@ -108,10 +108,10 @@ fn a_backup_takes_the_place_of_a_file_and_of_nothing_else() {
     fs::write(&file, "old").unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
     fs::write(&own, "somebody's").unwrap();
-    cluster.ok(&["snapshot-metadata", text(&file)]);
+    cluster.ok(&["metadata", "backup", text(&file)]);
     assert_eq!((mode(&file), fs::read_to_string(&own).unwrap().as_str()), (0o600, "somebody's"));
     nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
-    let printed = cluster.fails(&["snapshot-metadata", text(&fifo)]);
+    let printed = cluster.fails(&["metadata", "backup", text(&fifo)]);
     assert!(printed.contains("neither a regular file"), "{printed}");
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 3, "no temporary file stays");
 }

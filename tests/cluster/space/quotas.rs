@@ -30,7 +30,7 @@ fn a_quota_holds_across_commands_leaders_and_restarts() {
     cluster.ok(&["mkdir", "-p", "/team/a/b"]);
     cluster.ok(&["put", text(&file), "/team/a/one"]);
     assert!(cluster.fails(&["quota", "set", "/team"]).contains("a limit is missing"));
-    let set = json(&cluster.ok(&["quota", "set", "/team", "--names", "5", "--bytes", "1M", "--json"]));
+    let set = json(&cluster.ok(&["quota", "set", "/team", "--inodes", "5", "--bytes", "1M", "--json"]));
     assert_eq!((&set[0]["names"], &set[0]["bytes"]), (&3.into(), &300_000.into()), "counted as it was");
     cluster.ok(&["put", text(&file), "/team/a/b/two"]);
     cluster.ok(&["cp", "/team/a/one", "/team/three"]);
@@ -67,7 +67,7 @@ fn a_mount_tells_its_programs() {
     let Some((cluster, mount)) = mounted() else { return };
     let team = mount.join("team");
     fs::create_dir(&team).unwrap();
-    cluster.ok(&["quota", "set", "/team", "--names", "3", "--bytes", "8M"]);
+    cluster.ok(&["quota", "set", "/team", "--inodes", "3", "--bytes", "8M"]);
     let space = statvfs(&team).unwrap();
     assert_eq!((space.blocks() * space.fragment_size(), space.files_free()), (8 << 20, 3));
 
@@ -143,7 +143,7 @@ fn mounts_work_locally_below_a_quota_and_fill_it_exactly() {
     let Some(mounts) = TwoMounts::for_failover("20") else { return };
     let cluster = &mounts.cluster;
     cluster.ok(&["mkdir", "/team"]);
-    cluster.ok(&["quota", "set", "/team", "--names", "1000", "--bytes", "260000"]);
+    cluster.ok(&["quota", "set", "/team", "--inodes", "1000", "--bytes", "260000"]);
     fs::set_permissions(mounts.first.join("team"), PermissionsExt::from_mode(0o2775)).unwrap();
     let own = [mounts.first.join("team/a"), mounts.second.join("team/b")];
     own.iter().for_each(|directory| fs::create_dir(directory).unwrap());

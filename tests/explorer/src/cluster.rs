@@ -83,10 +83,6 @@ pub struct Cluster {
     settings: Settings,
     directory: PathBuf,
     janitor: Child,
-    /// Release d235845 always delegates existing directories, and has no option for it.
-    knows_delegate_existing: bool,
-    /// The releases before 0.2.0 cannot restart a mount.
-    knows_restart: bool,
     mounts: Vec<MountProcess>,
     /// The number of the current program, which is the name of the directory above its tree.
     case: u64,
@@ -198,8 +194,6 @@ impl Cluster {
             settings,
             directory,
             janitor,
-            knows_delegate_existing: true,
-            knows_restart: true,
             mounts,
             case: 0,
             snapshots: 0,
@@ -221,12 +215,6 @@ impl Cluster {
         if cluster.settings.as_user {
             cluster.issue_certificate()?;
         }
-        let mut mount = cluster.command(&["mount", "-o", "delegate_existing"]);
-        let refusal = succeed(mount.arg(cluster.directory.join("missing"))).err();
-        cluster.knows_delegate_existing =
-            !refusal.is_some_and(|error| error.to_string().contains("delegate_existing"));
-        cluster.knows_restart =
-            String::from_utf8_lossy(&cluster.output(&["mount", "--help"])?).contains("--restart");
         Ok(cluster)
     }
 
@@ -266,17 +254,15 @@ impl Cluster {
         let log = self.directory.join(format!("mount-{mount}.log"));
         fs::create_dir_all(&point)?;
         let timeout = format!("timeout={}", self.settings.timeout_s);
-        let is_known = |option: &&str| self.knows_delegate_existing || !option.ends_with("delegate_existing");
-        let mut options: Vec<&str> =
-            [&*timeout].into_iter().chain(options.split(',').filter(is_known)).collect();
+        let mut options: Vec<&str> = [&*timeout].into_iter().chain(options.split(',')).collect();
         let certificate = format!("noallow_other,tls={}/cluster/ca/users/{USER}", self.directory.display());
         options.extend(self.settings.as_user.then_some(&*certificate));
         let (program, directory) = (self.settings.program.clone(), self.directory.clone());
         let (options, target, output) = (options.join(","), point.clone(), File::create(&log)?);
-        let (kept, group) = (self.knows_restart.then_some("--kept"), self.janitor.id() as i32);
+        let group = self.janitor.id() as i32;
         let start = move |_: Option<&Path>| {
             let mut command = command(&program, &directory, &["mount", "-o", &options]);
-            command.args(kept).arg(&target).process_group(group);
+            command.arg("--kept").arg(&target).process_group(group);
             command.stdout(Stdio::null()).stderr(output.try_clone().expect("a free descriptor"));
             command
         };
@@ -371,9 +357,6 @@ impl Site for Cluster {
     }
 
     fn restart(&mut self, mount: Mount) {
-        if !self.knows_restart {
-            return;
-        }
         let mut restart = self.command(&["mount", "--restart"]);
         let mount = &mut self.mounts[mount.0];
         mount.finish_interruption();
@@ -389,7 +372,7 @@ impl Site for Cluster {
     fn crash(&mut self, mount: Mount, after: Duration) {
         let mount = &mut self.mounts[mount.0];
         mount.finish_interruption();
-        let can_crash = self.knows_restart && kernel_resends() && mount.crashes < MAX_CRASHES;
+        let can_crash = kernel_resends() && mount.crashes < MAX_CRASHES;
         let Some(pid) = mount.keeper.pid().filter(|_| can_crash) else { return };
         mount.crashes += 1;
         let log = mount.log.clone();
@@ -452,7 +435,7 @@ impl Site for Cluster {
 
     fn set_quota(&mut self, names: u64, bytes: u64) -> Result<()> {
         let (top, names, bytes) = (format!("/{}/top", self.case), names.to_string(), bytes.to_string());
-        self.output(&["quota", "set", &top, "--names", &names, "--bytes", &bytes]).map(drop)
+        self.output(&["quota", "set", &top, "--inodes", &names, "--bytes", &bytes]).map(drop)
     }
 
     fn end(&mut self) -> Vec<Finding> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cairn_engine::version::{Mixed, is_intact};
 use cairn_engine::{ErrorCode, File, Handle, fs};
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::MIN_FEATURE_LEVEL;
 use cairn_proto::path::by_inode;
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -120,8 +120,10 @@ impl Version {
 
     /// Fails unless the file still has all bytes of this version when its attributes are `now`.
     async fn check(&self, now: fs::Attr) -> Result<(), PathError> {
+        // No session has checked the level, and one that is not served may not count overwrites.
         let is_intact = now.version == self.attr.version
-            || is_intact(&self.attr, &now) && self.client.cluster().has_feature_level(LEVEL_0_2).await;
+            || is_intact(&self.attr, &now)
+                && self.client.cluster().has_feature_level(MIN_FEATURE_LEVEL).await;
         if is_intact {
             Ok(())
         } else {

@@ -151,7 +151,7 @@ pub async fn check_mounts(timeout: Duration, findings: &mut Findings) {
     }
 }
 
-/// Asks the process of a mount why it waits. One that is stopped, older than 0.6.0 or another user's does not tell.
+/// Asks the process of a mount why it waits. One that is stopped or another user's does not tell.
 async fn longest_wait(mount: &MountRecord) -> Option<String> {
     MountProcess::of(mount).await?.longest_wait(PROCESS_TIMEOUT).await.ok()?
 }

@@ -4,7 +4,6 @@ use cairn_cli::connection::Connection;
 use cairn_ops::health_code::HealthCode;
 use cairn_proto::capability::RANGES_SETTING;
 use cairn_proto::fs::{ClusterStatus, SettingInfo};
-use cairn_proto::limits::LEVEL_0_3;
 use cairn_setup::ca::{kept, narrow};
 
 use super::finding::Findings;
@@ -16,7 +15,7 @@ pub async fn check(
     status: &ClusterStatus,
     findings: &mut Findings,
 ) {
-    if status.fs.as_ref().is_none_or(|stats| stats.feature_level < LEVEL_0_3) || !kept::is_kept(status) {
+    if !kept::is_kept(status) {
         return;
     }
     match async { narrow::excessive(&kept::Cluster::new(connection)?, cluster).await }.await {

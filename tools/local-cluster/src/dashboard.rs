@@ -1,8 +1,7 @@
 //! The `cairn dashboard` that runs beside a local cluster, so that its address survives the death of any node.
 //!
 //! Its address allows killing nodes, so it is never an argument, and never in a log or a file that others can read.
-//! The process is recorded in a file of its own: it is no node, and earlier releases reject unknown keys in
-//! `cluster.json`. A cluster works without it.
+//! The process is recorded in a file of its own, since it is no node. A cluster works without it.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -137,8 +136,7 @@ impl ClusterDashboard {
         control::of_dir(self.dir.clone())
     }
 
-    /// Records this process with its address. Returns when `cairn cluster down` would no longer find it, or no node runs,
-    /// as after the `down` of a release that knows no dashboard.
+    /// Records this process with its address. Returns when `cairn cluster down` would no longer find it, or no node runs.
     pub async fn publish_while_needed(&self, url: &str) -> Result<()> {
         let own = Record { process: Identity::own()?, url: url.into() };
         own.write(&self.dir)?;

@@ -38,7 +38,7 @@ pub async fn connect(dir: &Path, layout: &ClusterSpec, timeout: Duration) -> Res
 pub struct View {
     /// Its status.
     pub status: ClusterStatus,
-    /// Its settings; none if the leader's release has none.
+    /// Its settings; none if it has answered only for its status.
     pub settings: Vec<SettingInfo>,
 }
 

@@ -68,8 +68,8 @@ pub struct Node {
     /// Address for metrics and the dashboard; empty if it serves none.
     #[serde(default)]
     pub http: String,
-    /// Data port of an HDFS gateway. Left out of the file for other nodes, so that the first release can read it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    /// Data port of an HDFS gateway; empty for other nodes.
+    #[serde(default)]
     pub data: String,
     /// The rack of a datanode.
     #[serde(default)]

@@ -126,7 +126,7 @@ pub(super) async fn share_at_once(
         ..Default::default()
     };
     let (cluster, op, inode) = (client.cluster(), fs::mutation::Op::CloneRange(clone), source.inode);
-    let outcome = if is_exact && !is_inside(inode) && cluster.supports_transactions().await {
+    let outcome = if is_exact && !is_inside(inode) {
         let expected = fs::ExpectedInode { at: Some(by_inode(inode)), inode, version: source.version };
         cluster.transact(client.cred(), vec![expected], vec![op]).await?.pop()
     } else {

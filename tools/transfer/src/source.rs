@@ -140,7 +140,7 @@ impl Source {
                 let side = self.side.clone();
                 let pieces = pieces_of(version.clone(), from).try_flatten_stream();
                 let pieces = pieces.map_err(move |error| as_change(&side, error)).boxed();
-                // Clients of 0.2.0 do not mark their overwrites, and a comparison must notice that a file has grown.
+                // A comparison must notice that a file has grown.
                 match self.item.attr.size > MAX_INLINE_FILE as u64 {
                     true => content::ending_with(pieces, async move { source.confirm().await }),
                     false => pieces,

@@ -1,11 +1,22 @@
-use cairn_host::tls::right::Right;
 use cairn_proto::control::CreateTokenWithRight;
 
 use super::*;
 
 impl Cluster {
-    fn finalize(&self) {
-        self.apply(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: 11 })).unwrap();
+    /// Admits a client as version 0.2.0 did, whose records and certificates state no right.
+    fn admit_without_right(&self, machine: &EnrollRequest) -> String {
+        let decided = self.view(|view| enrollment::enroll(view, machine, self.now_ns)).unwrap();
+        let mut change = decided.change.unwrap();
+        let authority = self.view(crate::authority).unwrap();
+
+        let holder = &mut change.holders[0];
+        holder.right.clear();
+        holder.certificates.clear();
+        crate::holder::issue(holder, crate::current(&authority).unwrap(), self.now_ns).unwrap();
+        let certificate = crate::holder::newest(holder).chain;
+
+        self.apply(Op::ChangeAuthority(Box::new(change))).unwrap();
+        certificate
     }
 
     fn token_with(&self, right: &str) -> Result<JoinToken> {
@@ -44,7 +55,6 @@ fn right(certificate: &str) -> Right {
 fn each_token_adds_its_right_and_takes_none() {
     use Right::*;
     let cluster = Cluster::new();
-    cluster.finalize();
     let token = |role| cluster.token(role, 1, "");
     let machine = request(&token(TokenRole::Datanode), "h1");
     let tokens = [
@@ -67,11 +77,8 @@ fn each_token_adds_its_right_and_takes_none() {
 fn an_earlier_certificate_keeps_its_rights_until_it_is_narrowed() {
     let mut cluster = Cluster::new();
     let machine = request(&cluster.token(TokenRole::Client, 1, ""), "c");
-    let mut certificate = cluster.enroll(&machine).unwrap().remove(0);
+    let mut certificate = cluster.admit_without_right(&machine);
     let mut copy = certificate.clone();
-    cluster.narrow("c.host", "proxy").unwrap_err();
-    cluster.token_with("observe").unwrap_err();
-    cluster.finalize();
     cluster.pass(LIFE_S * 3 / 4);
     assert_eq!(cluster.renew(&mut certificate).unwrap().certificates.len(), 1);
     assert_eq!(right(&certificate), Right::Admin);
@@ -93,7 +100,6 @@ fn an_earlier_certificate_keeps_its_rights_until_it_is_narrowed() {
 #[test]
 fn the_key_on_one_machine_is_revoked_alone_with_the_users_tokens() {
     let cluster = Cluster::new();
-    cluster.finalize();
     let token = cluster.token(TokenRole::Client, 5, "cairn:user:root?uid=0&gid=0");
     let mut certificates =
         ["lost", "kept"].map(|machine| cluster.enroll(&request(&token, machine)).unwrap().remove(0));
@@ -108,7 +114,6 @@ fn the_key_on_one_machine_is_revoked_alone_with_the_users_tokens() {
 #[test]
 fn a_new_token_does_not_restore_the_right_of_another_key() {
     let cluster = Cluster::new();
-    cluster.finalize();
     let join = |machine| {
         cluster.enroll(&request(&cluster.token(TokenRole::Client, 1, "cairn:user:kim?uid=0&gid=0"), machine))
     };

@@ -347,7 +347,7 @@ fn a_replaced_file_keeps_nothing_of_its_predecessor(cluster: &Cluster) {
         let copy = format!("{directory}/f");
         cluster.ok(&["mkdir", directory]);
         cluster.ok(&["touch", &copy]);
-        cluster.ok(&["quota", "set", "--names", names, directory]);
+        cluster.ok(&["quota", "set", "--inodes", names, directory]);
         cluster.ok(&["dfs", "-setfacl", "-m", "user:7001:r--", &copy]);
         cluster.ok(&["dfs", "-setfattr", "-n", "user.sha", "-v", "old", &copy]);
 

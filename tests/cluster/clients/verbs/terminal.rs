@@ -41,7 +41,7 @@ fn names_do_not_reach_a_terminal_raw() {
     cluster.ok(&["rm", &format!("{dir}/gone")]);
     cluster.ok(&["ln", "-s", name, "/link"]);
     cluster.ok(&["snapshot", "create", &dir, "then"]);
-    cluster.ok(&["quota", "set", "--names", "9", &dir]);
+    cluster.ok(&["quota", "set", "--inodes", "9", &dir]);
     let missing = format!("/no{name}");
     let nowhere = format!("{}/{name}/{name}", text(&cluster.scratch("nowhere")));
     for args in [

@@ -55,10 +55,9 @@ pub async fn in_cluster(client: &Client, local: &OsStr) -> Option<ClusterPath> {
     let (existing, real) = ancestors.find_map(|above| Some((above, fs::canonicalize(above).ok()?)))?;
     let point = mount_point_of(&real)?;
 
-    // A mount of version 0.5.0 does not tell its cluster.
     let mut id = [0; 256];
-    let told = rustix::fs::getxattr(point, "system.cairn.cluster_id", &mut id[..]).ok();
-    if told.is_some_and(|length| id[..length] != *client.cluster().cluster_id().as_bytes()) {
+    let length = rustix::fs::getxattr(point, "system.cairn.cluster_id", &mut id[..]).ok()?;
+    if id[..length] != *client.cluster().cluster_id().as_bytes() {
         return None;
     }
 

@@ -84,13 +84,7 @@ impl Cluster {
 
     /// Has the leader do this, and returns its result.
     pub async fn act(&self, action: Action) -> Result<String> {
-        let result = self.ask(Some(action)).await?.result;
-        if result.is_empty() {
-            bail!(
-                "the leader does not know rights; upgrade all namenodes, then run `cairn admin finalize-upgrade`"
-            );
-        }
-        Ok(result)
+        Ok(self.ask(Some(action)).await?.result)
     }
 
     async fn refresh(&self, early: bool) -> Result<()> {

@@ -1,7 +1,6 @@
 //! The two files with a machine's settings: the program's machine file, and the administrator's configuration file.
 //!
-//! Release 0.2.0 kept everything in the latter, and reads nothing else. Its file stays as it is until the setup changes, so that
-//! the package can be downgraded.
+//! Release 0.2.0 kept everything in the latter. Such a file stays as it is until the setup changes.
 
 use std::path::{Path, PathBuf};
 

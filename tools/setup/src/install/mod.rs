@@ -168,7 +168,7 @@ pub async fn found(connection: &Connection, args: Init, for_root: bool) -> Resul
         }
     }
     plan.setup.is_first = true;
-    // A cluster that exists keeps its owner, and a configuration that its earlier release can read.
+    // A cluster that exists keeps its owner and its settings.
     plan.setup.owned_by_root |= for_root && !plan.has_namenode_state();
     if plan.existing.is_none() && !plan.has_namenode_state() {
         plan.setup.min_replicas = Some(2);

@@ -55,9 +55,7 @@ pub async fn run(connection: Connection, args: Steward) -> Result<()> {
             let status = client.cluster().status().await?;
             if status.namenodes.iter().any(|node| node.leader && is_of(&node.address, &args.name)) {
                 let authority = kept::Cluster::new(&connection)?;
-                let level = status.fs.as_ref().map_or(0, |stats| stats.feature_level);
-                of_tokens
-                    .tell("tokens not kept", &tokens::keep(&api, &authority, &args.secrets, level).await);
+                of_tokens.tell("tokens not kept", &tokens::keep(&api, &authority, &args.secrets).await);
                 of_rollout.tell(
                     "rolling restart waits",
                     &args.restart_next(&api, &client, &status, &mut ready_rounds).await,

@@ -10,7 +10,6 @@ use cairn_host::tls::right::Right;
 use cairn_proto::control::authority_request::Action;
 use cairn_proto::control::{CreateToken, CreateTokenWithRight};
 use cairn_proto::fs::{Token, TokenRole};
-use cairn_proto::limits::LEVEL_0_3;
 
 use super::api::Api;
 use crate::ca::kept::Cluster;
@@ -35,11 +34,11 @@ fn identity(name: &str) -> String {
 }
 
 /// Replaces the tokens in the Secrets `PREFIX-*` that will not do for long.
-pub async fn keep(api: &Api, cluster: &Cluster, prefix: &str, feature_level: u32) -> Result<()> {
+pub async fn keep(api: &Api, cluster: &Cluster, prefix: &str) -> Result<()> {
     let known = cluster.ask(None).await?.tokens;
     for (suffix, role, user) in SECRETS {
         let secret = format!("{prefix}-{suffix}");
-        let right = user.filter(|_| feature_level >= LEVEL_0_3).map_or("", |(_, right)| right.name());
+        let right = user.map_or("", |(_, right)| right.name());
         let held = api.token(&secret).await?;
         if held.as_deref().is_some_and(|held| is_fresh(held, (role, right), &known, RealClock.now_ns())) {
             continue;
@@ -86,7 +85,7 @@ mod tests {
             not_after_ns: life_ns,
             ..Token::default()
         }];
-        assert!(!is_fresh(&text, (role, "gateway"), &known, 0), "the upgrade was finalized");
+        assert!(!is_fresh(&text, (role, "gateway"), &known, 0), "it was stored without its right");
         let role = (role, "");
         assert!(is_fresh(&text, role, &known, life_ns / 2 - 1));
         assert!(!is_fresh(&text, role, &known, life_ns / 2));

@@ -32,7 +32,7 @@ pub struct Share {
     pub access: Access,
 }
 
-/// The settings of a share that only one protocol has. Later options are written only if set, so that 0.4.0 reads the others.
+/// The settings of a share that only one protocol has. Later options are written only if set, so that a downgrade can read the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum Access {

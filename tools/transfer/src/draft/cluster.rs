@@ -103,9 +103,6 @@ impl ClusterDraft {
         request: fs::CreateFile,
         lasting: &Lasting,
     ) -> Result<Option<ClusterDraft>, PathError> {
-        if !client.cluster().supports_transactions().await {
-            return Ok(None);
-        }
         let (place, failed) = (&lasting.place, |error: Error| to.fails(error));
         let name = Draft::lasting(&client.files, place.node(), to.node());
         match create_locked(client, name.at(), request).await {
