@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cairn_proto::fs::CommitRecord;
 
 /// Number of intact replicas that must lack a record before it is dropped. One is not enough: a datanode cannot notice
-/// every damage, and one of an earlier version reports none.
+/// every damage.
 const DENIALS: usize = 2;
 /// Time for which the leader waits while most datanodes are connected: the others are probably not just starting.
 pub const WAIT_MS: u64 = 600_000;
@@ -19,7 +19,7 @@ pub enum ReplicaCommits {
     Intact {
         /// The records that it has, with the bytes that they name.
         commits: Vec<CommitRecord>,
-        /// Its length in bytes; 0 from a datanode of an earlier version.
+        /// Its length in bytes.
         length: u64,
     },
     /// The replica has these records with their bytes, and may have lost others.

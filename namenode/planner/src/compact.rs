@@ -20,7 +20,7 @@ use cairn_metadata::fragments::Defragmentation;
 use cairn_metadata::stripe::wanted_replicas;
 use cairn_proto::fs::{ChunkPiece, ChunkState, Classes, Liveness};
 use cairn_proto::ladder::max_chunk_bytes;
-use cairn_proto::limits::{BLOCK_SIZE, LEVEL_0_3};
+use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::sort::SharedSort;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
@@ -55,10 +55,9 @@ pub struct Policy {
     /// soon be dead altogether, and purging it costs nothing; a chunk that keeps changing is compacted after
     /// ten times as long.
     pub quiet_ms: u64,
-    /// Whether writers depend on compaction for their space.
+    /// Whether writers depend on compaction for their space. Then a new chunk may lack the replicas that the old ones have on
+    /// dead datanodes.
     pub is_pressed: bool,
-    /// Whether a new chunk may lack the replicas that the old ones have on dead datanodes.
-    pub spares_dead: bool,
 }
 
 /// Without free space, a chunk is compacted if less than this share of it is live, in percent ...
@@ -71,12 +70,11 @@ pub(crate) const PRESSED_LIVE_PERCENT: u64 = 99;
 const MIN_REPLACING_REPLICAS: usize = 2;
 
 impl Policy {
-    /// Returns the policy for a pressed cluster at a feature level.
-    pub fn pressed(self, level: u32) -> Policy {
+    /// Returns the policy for a pressed cluster.
+    pub fn pressed(self) -> Policy {
         Policy {
             live_percent: PRESSED_LIVE_PERCENT,
             is_pressed: true,
-            spares_dead: level >= LEVEL_0_3,
             ..self.for_scarcity(Scarcity::greatest())
         }
     }
@@ -87,7 +85,7 @@ impl Policy {
         usage.is_sparse(self.live_percent)
             && candidate.short_coding(nodes).is_none()
             && candidate.has_room(nodes)
-            && candidate.needed(nodes, self.spares_dead).is_some()
+            && candidate.needed(nodes, self.is_pressed).is_some()
     }
 
     /// Returns the policy for scarce space: a chunk that is being overwritten may not die by itself before
@@ -276,7 +274,7 @@ pub struct Group {
     /// Wanted replicas of the new chunk.
     pub replication: u32,
     /// Replicas that the new chunk needs before it replaces the old ones: as many as these have, unless it
-    /// [spares dead datanodes](Policy::spares_dead).
+    /// [spares dead datanodes](Policy::is_pressed).
     pub needed: usize,
     /// Whether it does.
     pub spares_dead: bool,
@@ -349,7 +347,7 @@ pub fn plan(candidates: &Candidates, policy: Policy, context: PlanContext<'_>) -
                     taken.push(next);
                 }
                 taken.truncate(enough(&taken, policy.chunk_size));
-                let Some(group) = group(&taken, nodes, policy.spares_dead) else { continue };
+                let Some(group) = group(&taken, nodes, policy.is_pressed) else { continue };
                 if policy.is_pressed && !borrow(&mut lent, &group, nodes) {
                     break;
                 }
@@ -389,7 +387,7 @@ fn kinds<'a>(candidates: &'a Candidates, policy: Policy, context: PlanContext<'_
             let is_bound = policy.is_pressed && candidate.coding == 0;
             let mut holders = if is_bound { candidate.replicas.clone() } else { Vec::new() };
             holders.sort_unstable();
-            let is_degraded = candidate.stays_degraded(context.nodes, policy.spares_dead);
+            let is_degraded = candidate.stays_degraded(context.nodes, policy.is_pressed);
             let tier = (candidate.replication, candidate.coding, candidate.classes);
             let kind = (tier, candidate.gather_key.ok_or(id), holders, is_degraded);
             kinds.entry(kind).or_default().push((id, candidate));

@@ -10,9 +10,10 @@ use cairn_proto::control::ReplicaReport;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     AddReplica, AdminState, AllocateChunk, ChunkState, Command, CommandBatch, InitializeCluster, Liveness,
-    MarkReplicaForDeletion, Mutation, OpenSession, RegisterDatanode, ReplicaDeleted, SealChunk,
-    SetDatanodeState, outcome,
+    MarkReplicaForDeletion, Mutation, OpenSession, RaiseFeatureLevel, RegisterDatanode, ReplicaDeleted,
+    SealChunk, SetDatanodeState, outcome,
 };
+use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
 use proptest::prelude::*;
@@ -97,6 +98,7 @@ impl Cluster {
             ..InitializeCluster::default()
         };
         cluster.propose(0, Op::InitializeCluster(form));
+        cluster.propose(0, Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL }));
         for number in 1..=nodes {
             cluster.add_node(number);
         }

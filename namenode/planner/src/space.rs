@@ -422,7 +422,7 @@ mod tests {
         );
         all.get_mut(&2).unwrap().liveness = Liveness::Dead;
         assert_eq!(divide(&all)[0], (300, 450, 45), "its part is free for the others");
-        assert_eq!(divide_shared(&all, |_| &[]), all, "datanodes of earlier versions report none");
+        assert_eq!(divide_shared(&all, |_| &[]), all, "datanodes on unknown machines report none");
     }
 
     #[test]

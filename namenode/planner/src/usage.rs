@@ -117,7 +117,7 @@ mod tests {
             survey.usage((7, &chunk(live)), [].into_iter(), false).map(|usage| usage.bytes)
         };
         let mut survey = Survey::default();
-        assert_eq!(used(&survey, 100), None, "the upgrade is not finalized");
+        assert_eq!(used(&survey, 100), None, "the extents of snapshots are not indexed yet");
         survey.moves_kept = true;
         assert_eq!(used(&survey, 100), Some(1000));
         survey.record(7, &chunk(100), 100);

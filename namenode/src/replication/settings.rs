@@ -44,9 +44,6 @@ pub struct Settings {
     pub copy_slowest_bytes_per_second: u64,
     /// Time after which an order times out, besides the time its bytes need.
     pub order_timeout: Duration,
-    /// Time after which the leader ends a write chain that could have more datanodes. Longer than a writer avoids the
-    /// datanodes on which it has failed.
-    pub short_chain_timeout: Duration,
     /// Whether chunks that are mostly garbage, or many and small, are compacted.
     pub compaction: bool,
     /// Percentage of live bytes below which a sealed chunk is mostly garbage.
@@ -84,7 +81,6 @@ impl Default for Settings {
             copy_bytes_per_second: None,
             copy_slowest_bytes_per_second: 2 << 20,
             order_timeout: Duration::from_secs(20),
-            short_chain_timeout: Duration::from_secs(40),
             compaction: true,
             compaction_live_percent: 50,
             compaction_bytes_per_second: None,

@@ -11,6 +11,7 @@ mod scale;
 mod short_chains;
 mod stripes;
 mod test_leader;
+mod upgrades;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

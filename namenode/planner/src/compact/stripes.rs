@@ -69,7 +69,7 @@ pub(super) fn admit<'a>(
 ) -> Admitted<'a> {
     let (nodes, mut admitted) = (context.nodes, Admitted::default());
     let mut sorted: Vec<Source<'a>> = candidates.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
-    sorted.retain(|(_, candidate)| candidate.needed(nodes, policy.spares_dead).is_some());
+    sorted.retain(|(_, candidate)| candidate.needed(nodes, policy.is_pressed).is_some());
     sorted.shared_sort_by_key(|(id, candidate)| (candidate.usage.share, candidate.stripe, *id));
     let is_lost = |(id, part): &&Source<'_>| {
         part.replicas.iter().all(|node| {

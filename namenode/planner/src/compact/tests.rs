@@ -3,8 +3,7 @@ use cairn_proto::store::{ChunkTiers, Tier};
 use super::*;
 use crate::ClassSpace;
 
-const POLICY: Policy =
-    Policy { live_percent: 50, chunk_size: 1000, quiet_ms: 100, is_pressed: false, spares_dead: false };
+const POLICY: Policy = Policy { live_percent: 50, chunk_size: 1000, quiet_ms: 100, is_pressed: false };
 
 fn nodes(count: u32) -> Nodes {
     Node::live(count)
@@ -264,7 +263,7 @@ fn full(count: u32, kept: u64) -> Nodes {
 
 /// Returns the sources and the needed replicas of each group that a full cluster begins.
 fn pressed(chunks: &[Chunk], nodes: &Nodes, lent: u64) -> Vec<(Vec<u64>, usize)> {
-    let (policy, mut candidates) = (POLICY.pressed(LEVEL_0_3), Candidates::default());
+    let (policy, mut candidates) = (POLICY.pressed(), Candidates::default());
     (1..).zip(chunks).for_each(|(id, chunk)| candidates.note(id, chunk, policy, 0));
     let (failures, lent) = (&Backoff::default(), &[(1, lent)].into());
     let context = PlanContext {
@@ -295,7 +294,6 @@ fn only_a_full_cluster_does_without_a_dead_datanode_and_never_with_one_replica()
     nodes.get_mut(&3).unwrap().liveness = Liveness::Dead;
     assert_eq!(pressed(&chunks, &nodes, 0), [(vec![1], 2)]);
     assert!(planned(&filed(&[(1, chunks[0].clone())]), &nodes).is_empty());
-    assert!(!POLICY.pressed(LEVEL_0_3 - 1).spares_dead);
     nodes.get_mut(&2).unwrap().liveness = Liveness::Dead;
     assert_eq!(pressed(&chunks, &nodes, 0), []);
 }
@@ -322,7 +320,7 @@ fn a_stripe_that_cannot_be_coded_again_goes_only_if_its_replicas_are_smaller() {
 
 #[test]
 fn beside_a_dead_datanode_a_stripe_gets_its_lost_part_first_and_stays_coded() {
-    let (policy, mut nodes) = (POLICY.pressed(LEVEL_0_3), full(6, 9000));
+    let (policy, mut nodes) = (POLICY.pressed(), full(6, 9000));
     nodes.get_mut(&6).unwrap().liveness = Liveness::Dead;
     let context = PlanContext {
         nodes: &nodes,
@@ -351,8 +349,7 @@ fn beside_a_dead_datanode_a_stripe_gets_its_lost_part_first_and_stays_coded() {
 
 #[test]
 fn garbage_is_not_promised_while_the_bytes_around_it_have_no_room() {
-    let frees =
-        |chunk: &Chunk, kept| POLICY.pressed(LEVEL_0_3).frees(chunk, Usage::new(600, 1000), &full(6, kept));
+    let frees = |chunk: &Chunk, kept| POLICY.pressed().frees(chunk, Usage::new(600, 1000), &full(6, kept));
     assert_eq!([599, 600].map(|kept| frees(&sealed(1000, 600), kept)), [false, true]);
     let stripe = Some(cairn_proto::store::Stripe { coding: 0x402, index: 0, chunks: (0..6).collect() });
     let part = Chunk { stripe, coding: 0x402, replicas: vec![1], ..sealed(1000, 600) };
@@ -393,7 +390,7 @@ fn divided_chunks_are_split_last_and_not_in_a_full_cluster() {
     };
     assert_eq!(runs(POLICY, 9), [(vec![3], false), (vec![1], true), (vec![2], true)]);
     assert_eq!(runs(POLICY, 1), [(vec![3], false)]);
-    assert_eq!(runs(POLICY.pressed(LEVEL_0_3), 9), [(vec![3], false), (vec![2], false)]);
+    assert_eq!(runs(POLICY.pressed(), 9), [(vec![3], false), (vec![2], false)]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Calls for the inventories of datanodes, a few pages at a time, and knows whose inventory has been compared.
 //!
 //! A page is called for only after the one before it was compared, so the leader sets the pace and heartbeats never queue up
-//! behind pages. A datanode of version 0.1.0 sends all its pages unasked.
+//! behind pages.
 
 use cairn_metadata::chunk_index;
 use cairn_planner::inventory_walk::InventoryWalk;
@@ -33,12 +33,8 @@ enum Listing {
 /// How much of a datanode's inventory was compared with the records since its stream opened, and what is asked for next.
 #[derive(Debug, Default)]
 pub struct InventoryState {
-    /// The datanode sends a page for each order.
-    is_paged: bool,
     /// All replicas were compared. Before that, one that the log places there may be missing.
     is_whole: bool,
-    /// Of a datanode that sends its pages unasked: they were compared below this chunk id.
-    below: u64,
     walk: InventoryWalk,
     /// A walk has to begin at once.
     must_begin: bool,
@@ -58,9 +54,15 @@ impl InventoryState {
         self.is_whole
     }
 
+    #[cfg(test)]
+    pub fn assume_whole(&mut self) {
+        self.is_whole = true;
+    }
+
     /// Begins a stream. `again_ms`: when to ask for a second inventory.
-    pub fn connect(&mut self, is_paged: bool, again_ms: Option<u64>) {
-        (self.is_paged, self.must_begin, self.due_ms) = (is_paged, true, again_ms);
+    pub fn connect(&mut self, again_ms: Option<u64>) {
+        self.must_begin = true;
+        self.due_ms = again_ms;
     }
 
     /// Ends a stream. Only the place of the walk stays.
@@ -75,21 +77,14 @@ impl InventoryState {
 
     /// Notes that the leader does not know of all faults of the datanode's replicas, until the next inventory.
     pub fn distrust(&mut self) {
-        (self.is_whole, self.below, self.has_gap) = (false, 0, true);
+        self.is_whole = false;
+        self.has_gap = true;
     }
 
     /// Begins anew, because the datanode says that what it has reported is outdated.
     pub fn outdated(&mut self) {
         self.distrust();
         (self.is_walking, self.must_begin) = (false, true);
-    }
-
-    /// Notes a page that came unasked, and covers chunks from `first` on and below `next`; 0 is the end.
-    pub fn received(&mut self, first: u64, next: u64) {
-        if !self.is_paged && first <= self.below {
-            self.below = self.below.max(next);
-            self.is_whole |= next == 0;
-        }
     }
 
     /// Notes that an ordered page was compared below `next`, and the ranges whose digests differ.
@@ -164,13 +159,6 @@ impl InventoryCalls {
             let (is_live, delay_ms) =
                 (replicas.registry.liveness(node) == Liveness::Live, replicas.registry.inventory_delay_ms);
             let Some(entry) = replicas.registry.datanodes.get_mut(&node) else { continue };
-            if !entry.inventory.is_paged {
-                let is_due = entry.inventory.due_ms.is_some_and(|due_ms| due_ms <= now_ms);
-                if is_due && replicas.send(node, 0, OrderKind::Inventory(None), 0, now_ms) {
-                    replicas.registry.datanodes.entry(node).or_default().inventory.due_ms = None;
-                }
-                continue;
-            }
             // The next page would only add to what the datanode has not done yet.
             let has_backlog = entry.checks.len().max(entry.deletes.len()) >= MAX_QUEUED_CHECKS / 2
                 || (entry.inventory.listing != Listing::Idle && replicas.learned_classes.has_backlog());
@@ -179,9 +167,9 @@ impl InventoryCalls {
             }
             let count = entry.space.map_or(0, |space| space.replicas.min(u32::MAX.into()));
             let again_ms = (delay_ms, INTERVAL_MS.max(count * INTERVAL_PER_REPLICA_MS));
-            let page = entry.inventory.next_page(digests, again_ms, now_ms);
-            if page.is_some() && replicas.send(node, 0, OrderKind::Inventory(page), 0, now_ms) {
-                replicas.registry.datanodes.entry(node).or_default().inventory.called = page;
+            let Some(page) = entry.inventory.next_page(digests, again_ms, now_ms) else { continue };
+            if replicas.send(node, 0, OrderKind::Inventory(page), 0, now_ms) {
+                replicas.registry.datanodes.entry(node).or_default().inventory.called = Some(page);
                 self.first = node.wrapping_add(1);
             }
         }
@@ -195,25 +183,13 @@ mod tests {
     const AGAIN_MS: (u64, u64) = (10, 1000);
 
     #[test]
-    fn pages_that_come_unasked_are_whole_when_they_tile_all_ids() {
-        let mut state = InventoryState::default();
-        for (first, next) in [(5, 6), (10_000, 0), (0, 10_000), (10_000, 20_000), (7, 8), (20_001, 0)] {
-            state.received(first, next);
-            assert!(!state.is_whole());
-        }
-        state.received(20_000, 0);
-        state.received(0, 10_000);
-        assert!(state.is_whole());
-    }
-
-    #[test]
     fn a_walk_counts_only_if_nothing_was_dropped_or_outdated_meanwhile() {
         type Spoil = fn(&mut InventoryState);
         let cases: [(Spoil, u64); 3] =
             [(|_| {}, 1000), (InventoryState::distrust, 10), (InventoryState::outdated, 0)];
         for (spoil, again_ms) in cases {
             let mut state = InventoryState::default();
-            state.connect(true, None);
+            state.connect(None);
             let page = state.next_page(true, AGAIN_MS, 0).unwrap();
             spoil(&mut state);
             state.compared(page, 0, &[]);

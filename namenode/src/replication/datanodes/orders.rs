@@ -13,10 +13,6 @@ use cairn_proto::storage_class::StorageClass;
 pub const SEALS_PER_NODE: usize = 32;
 /// The same for `DeleteReplica`.
 pub const DELETES_PER_NODE: usize = 64;
-/// Greatest factor by which timeouts lengthen a datanode's transfers: enough for eight at once over 2 Mbit/s.
-const MAX_SLOWDOWN: u64 = 64;
-/// Time after a datanode's last timeout for which that factor applies, in milliseconds.
-const SLOWDOWN_TTL_MS: u64 = 6 * 3_600_000;
 
 /// Operation that a datanode was ordered to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,8 +33,7 @@ pub enum OrderKind {
         run: u64,
         length: u64,
     },
-    /// One page, or all.
-    Inventory(Option<InventoryPage>),
+    Inventory(InventoryPage),
     /// An empty list stands for all chunks.
     Scrub {
         chunks: Vec<u64>,
@@ -102,8 +97,6 @@ pub struct Orders {
     replicas: BTreeMap<(u32, u64), u64>,
     counts: BTreeMap<u32, Counts>,
     pages: usize,
-    /// By datanode: the factor of [`Orders::slowdown`], and the time at which it ends.
-    slowdowns: BTreeMap<u32, (u64, u64)>,
 }
 
 impl Orders {
@@ -114,7 +107,6 @@ impl Orders {
             replicas: BTreeMap::new(),
             counts: BTreeMap::new(),
             pages: 0,
-            slowdowns: BTreeMap::new(),
         }
     }
 
@@ -163,7 +155,7 @@ impl Orders {
                 Some(&mut self.counts.entry(order.node).or_default().seals)
             }
             OrderKind::Delete => Some(&mut self.counts.entry(order.node).or_default().deletes),
-            OrderKind::Inventory(Some(_)) => Some(&mut self.pages),
+            OrderKind::Inventory(_) => Some(&mut self.pages),
             _ => None,
         }
     }
@@ -181,18 +173,7 @@ impl Orders {
     /// never overdue: a late one would remove a replica that was created again meanwhile. Datanodes answer
     /// them.
     pub fn take_overdue(&mut self, now_ms: u64) -> Vec<PendingOrder> {
-        let overdue = self.take_where(|order| order.deadline_ms <= now_ms && order.kind != OrderKind::Delete);
-        for order in overdue.iter().filter(|order| order.task().is_some()) {
-            let factor = (self.slowdown(order.node, now_ms) * 2).min(MAX_SLOWDOWN);
-            self.slowdowns.insert(order.node, (factor, now_ms.saturating_add(SLOWDOWN_TTL_MS)));
-        }
-        overdue
-    }
-
-    /// Returns the factor by which a datanode's transfers get more time. One of version 0.3.0 reports a silent source,
-    /// but not that a transfer goes on. So each timeout suggests a slow link, and doubles the factor.
-    pub fn slowdown(&self, node: u32, now_ms: u64) -> u64 {
-        self.slowdowns.get(&node).filter(|(_, until_ms)| now_ms < *until_ms).map_or(1, |(factor, _)| *factor)
+        self.take_where(|order| order.deadline_ms <= now_ms && order.kind != OrderKind::Delete)
     }
 
     /// Removes all orders to a datanode whose stream has ended.
@@ -284,18 +265,6 @@ mod tests {
     }
 
     #[test]
-    fn each_timeout_of_a_transfer_doubles_the_time_for_its_datanode() {
-        let mut orders = Orders::new(1);
-        for factor in [2, 4, 8, 16, 32, 64, 64] {
-            orders.record(order(1, 7, OrderKind::Gather { run: 1, length: 1 }, 10));
-            orders.record(order(2, 7, OrderKind::ReadCommits, 10));
-            orders.take_overdue(10);
-            assert_eq!((orders.slowdown(1, 10), orders.slowdown(2, 10)), (factor, 1));
-        }
-        assert_eq!(orders.slowdown(1, 10 + SLOWDOWN_TTL_MS), 1);
-    }
-
-    #[test]
     fn an_order_is_answered_once_and_only_by_its_node() {
         let mut orders = Orders::new(3);
         let id = orders.next_id();
@@ -313,7 +282,7 @@ mod tests {
         let mut orders = Orders::new(1);
         orders.record(order(1, 1, OrderKind::Seal { length: 1, verify: false }, 10));
         orders.record(order(1, 2, OrderKind::Seal { length: 1, verify: false }, 20));
-        orders.record(order(2, 1, OrderKind::Inventory(None), 30));
+        orders.record(order(2, 1, OrderKind::Inventory(InventoryPage::default()), 30));
         assert_eq!(orders.take_overdue(10).len(), 1);
         assert_eq!(orders.seals(1), 1);
         assert_eq!(orders.take_node(1).len(), 1);

@@ -47,7 +47,7 @@ pub struct DatanodeEntry {
     pub space: Option<DiskSpace>,
     /// The file systems that it is on, as last reported.
     pub file_systems: Vec<FileSystem>,
-    /// Its digest of the storage classes of its replicas, as last reported; 0: it knows no classes.
+    /// Its digest of the storage classes of its replicas, as last reported; 0: none of its disks has a class.
     pub class_digest: u64,
     /// Progress of its scrub, as last reported.
     pub scrub: Option<ScrubInfo>,
@@ -180,6 +180,9 @@ pub fn truncate_file_systems(mut file_systems: Vec<FileSystem>) -> Vec<FileSyste
 /// Maximum number of checks, and of deletions, queued for one datanode; its next inventory finds the rest.
 pub const MAX_QUEUED_CHECKS: usize = 20_000;
 
+/// Maximum number of refused datanodes that are remembered.
+const MAX_REFUSED: usize = 10_000;
+
 /// Why the replicas of a datanode count differently.
 #[derive(Debug, Clone, Copy)]
 pub enum DatanodeChange {
@@ -203,11 +206,18 @@ pub struct DatanodeRegistry {
     pub class_refusals: Backoff,
     /// The id of the latest stream.
     pub last_stream: u64,
+    /// The addresses of the datanodes that were refused for their version.
+    refused: BTreeSet<String>,
 }
 
 impl DatanodeRegistry {
     pub fn new(inventory_delay_ms: u64) -> DatanodeRegistry {
         DatanodeRegistry { inventory_delay_ms, ..DatanodeRegistry::default() }
+    }
+
+    /// Notes that a datanode was refused for its version. Returns whether that is new: a service manager keeps restarting it.
+    pub fn note_refusal(&mut self, address: &str) -> bool {
+        self.refused.len() < MAX_REFUSED && self.refused.insert(address.to_owned())
     }
 
     /// Requests the inventory of a datanode again after a delay.
@@ -308,7 +318,7 @@ impl DatanodeRegistry {
                 entry.space.unwrap_or(DiskSpace { capacity, available: capacity, ..DiskSpace::default() });
             node.available = space.available.saturating_sub(reserved.get(&id).copied().unwrap_or(0));
             (node.kept, node.capacity) = (space.kept, space.capacity);
-            // Earlier versions do not count their disks.
+            // One that has not reported yet has only its recorded capacity.
             node.has_disks = space.disks > 0 || space.capacity > 0;
             node.best_disk = cairn_planner::BestDisk::of(&entry.file_systems);
             node.non_replica = space.capacity.saturating_sub(space.available).saturating_sub(space.used);

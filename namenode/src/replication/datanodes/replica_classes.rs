@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use cairn_metadata::{chunk_index, classes};
 use cairn_planner::Node;
 use cairn_proto::fs::{ChunkState, ClassOfReplica, DatanodeClasses};
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::{Chunk, Meta};
 
@@ -65,7 +64,7 @@ impl LearnedClasses {
 impl Replicas {
     /// Proposes the next batch. Only one is pending at a time, so that an older class never overwrites a newer one.
     pub fn record_classes(&mut self, meta: &Meta, now_ms: u64) {
-        if meta.feature_level < LEVEL_0_4 || self.proposals.is_pending(0, 0) {
+        if self.proposals.is_pending(0, 0) {
             return;
         }
         let batch = self.learned_classes.0.iter().take(classes::MAX_RECORDED);

@@ -281,7 +281,7 @@ impl Replicas {
         if stream.outgoing.try_send(Ok(message(self.orders.next_id(), request))).is_err() {
             return false;
         }
-        let pace = (self.settings.copy_slowest_bytes_per_second / self.orders.slowdown(node, now_ms)).max(1);
+        let pace = self.settings.copy_slowest_bytes_per_second.max(1);
         let timeout_ms =
             millis(self.settings.order_timeout).saturating_add(bytes.saturating_mul(1000) / pace);
         let deadline_ms = now_ms.saturating_add(timeout_ms);
@@ -298,7 +298,7 @@ impl Replicas {
         Some(match kind {
             &OrderKind::Seal { length, verify } => Kind::Seal(SealReplica { chunk, length, verify }),
             OrderKind::Delete => Kind::Delete(DeleteReplica { chunk }),
-            OrderKind::Inventory(page) => Kind::Inventory(SendInventory { page: *page }),
+            OrderKind::Inventory(page) => Kind::Inventory(SendInventory { page: Some(*page) }),
             OrderKind::ReadCommits => Kind::ReadCommits(ReadCommitRecords { chunk }),
             &OrderKind::Probe { target } => {
                 let address = self.registry.datanodes.get(&target)?.record.address.clone();

@@ -230,7 +230,7 @@ fn learn(replicas: &mut Replicas, id: u64, chunk: &ChunkView, now_ms: u64) -> bo
             continue;
         };
         if entry.class_digest == 0 {
-            // It would not understand the order.
+            // None of its disks has a class.
             replicas.learned_classes.insert(id, node, StorageClass::NONE);
         } else if !replicas.copy_failures.is_delayed(id, node, now_ms) {
             replicas.send(node, id, OrderKind::Relocate { class: StorageClass::NONE, length: 0 }, 0, now_ms);

@@ -1,8 +1,8 @@
 //! Repair: gives each chunk the replicas that it should have.
 //!
 //! A scan reads the chunk's record, and the planner evaluates it into the queue. [`copies`] orders what it lacks, and [`removals`]
-//! what it has too many of. An open chunk is repaired only once it is sealed, so [`Repair::end_short_chains`] ends the write
-//! chains that lack replicas. [`tails`] and [`commit_recovery`] end others, for waiting requests and for silent sessions.
+//! what it has too many of. An open chunk is repaired only once it is sealed. [`tails`] and [`commit_recovery`] end write
+//! chains, for waiting requests and for silent sessions.
 //!
 //! The lost part of a stripe is computed instead of copied, by the job that forms stripes in `space/`.
 
@@ -29,10 +29,8 @@ use self::lost_checksums::LostChecksums;
 use self::polls::Polls;
 use self::rate::RepairRate;
 use self::recent_copies::RecentCopies;
-use crate::replication::datanodes::orders::OrderKind;
 use crate::replication::datanodes::replicas::Replicas;
 use crate::replication::now::Now;
-use crate::replication::settings::millis;
 
 /// Chunks to repair, and the pace of their repair.
 #[derive(Debug, Default)]
@@ -61,7 +59,7 @@ impl Repair {
     }
 
     /// Follows a record that was just read, as far as open chunks are concerned.
-    pub fn update_open(&mut self, replicas: &Replicas, id: u64, record: Option<&Chunk>, now_ms: u64) {
+    pub fn update_open(&mut self, replicas: &Replicas, id: u64, record: Option<&Chunk>) {
         self.polls.update(id, record);
 
         // A chain is not short of datanodes that the cluster does not have.
@@ -69,7 +67,7 @@ impl Repair {
         let limited = record
             .filter(|record| record.replication as usize > limit)
             .map(|record| Chunk { replication: limit as u32, ..record.clone() });
-        self.short_chains.update(id, limited.as_ref().or(record), &replicas.registry.nodes, now_ms);
+        self.short_chains.update(id, limited.as_ref().or(record), &replicas.registry.nodes);
     }
 
     /// Evaluates a sealed chunk that was just read. Returns its problem if the queue has no room for it.
@@ -101,17 +99,5 @@ impl Repair {
             replicas.queue_checks(id, record, now.ms);
         }
         unqueued
-    }
-
-    /// Ends the short chains that their writers do not end.
-    pub fn end_short_chains(&mut self, replicas: &mut Replicas, now_ms: u64) {
-        let timeout_ms = millis(replicas.settings.short_chain_timeout);
-        for (chunk, node) in self.short_chains.take_overdue(timeout_ms, now_ms) {
-            // The datanode keeps all bytes and commit records, and takes no more. The writer seals the chunk.
-            if !replicas.is_busy(chunk, node) && replicas.send(node, chunk, OrderKind::ReadCommits, 0, now_ms)
-            {
-                tracing::info!(chunk, node, "open chunk lacks replicas: ending its write chain");
-            }
-        }
     }
 }

@@ -48,10 +48,7 @@ impl Answer {
             _ => TailReplica::Reloaded(length),
         };
         let (tail, commits) = match error.map(|error| error.code) {
-            // A datanode of version 0.1.0 reports neither a length nor damage.
-            None if length < committed && (length > 0 || done.lost_commits) => {
-                (held, ReplicaCommits::Unreadable(commits))
-            }
+            None if length < committed => (held, ReplicaCommits::Unreadable(commits)),
             None if done.lost_commits => (held, ReplicaCommits::Damaged(commits)),
             None => (held, ReplicaCommits::Intact { commits, length }),
             Some(_) if committed == 0 && done.is_blank => (TailReplica::Nothing, ReplicaCommits::Blank),
@@ -63,9 +60,7 @@ impl Answer {
             Some(ErrorCode::ChunkSealed) if done.sealed_length > 0 => {
                 (TailReplica::Original(done.sealed_length), ReplicaCommits::Nothing)
             }
-            Some(code)
-                if is_gone(code) || matches!(code, ErrorCode::NotSupported | ErrorCode::ChunkSealed) =>
-            {
+            Some(code) if is_gone(code) || code == ErrorCode::ChunkSealed => {
                 (TailReplica::Nothing, ReplicaCommits::Nothing)
             }
             // A disk that hangs, or is not mounted, may come back with its replica.

@@ -121,7 +121,7 @@ impl LeaderState {
         // These follow a chunk in any state.
         space.update(replicas, meta, id, read, now);
         moves.balancer.update(id, record);
-        repair.update_open(replicas, id, record, now.ms);
+        repair.update_open(replicas, id, record);
 
         // Only a sealed chunk has a view. Moves come after space, whose plans for a stripe they respect.
         let view = record.and_then(|record| replicas.view(id, record, read));

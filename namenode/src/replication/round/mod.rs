@@ -191,7 +191,6 @@ fn count(
 /// Sends the orders that move no data between datanodes.
 fn order_upkeep(leader: &mut LeaderState, now_ms: u64) {
     let LeaderState { meta, replicas, inventory_calls, repair, moves, .. } = leader;
-    repair.end_short_chains(replicas, now_ms);
 
     // Removals queue the checks that they need, so they come before the queues are sent.
     repair.remove_replicas(replicas, |chunk| moves.source_of(chunk), now_ms);
@@ -205,9 +204,9 @@ fn order_transfers(leader: &mut LeaderState, read: &Reading, now_ms: u64) {
     let LeaderState { meta, replicas, repair, space, moves, .. } = leader;
 
     // Safety first. A restore reads a whole stripe, so it goes before copies only if the next failure would lose its data.
-    space.restore(replicas, meta, &repair.queue, LostParts::Endangered, now_ms);
+    space.restore(replicas, &repair.queue, LostParts::Endangered, now_ms);
     repair.copy(replicas, now_ms);
-    space.restore(replicas, meta, &repair.queue, LostParts::Others, now_ms);
+    space.restore(replicas, &repair.queue, LostParts::Others, now_ms);
 
     // Writers may wait for space, but nobody waits for a move.
     space.step(replicas, meta, &repair.queue, now_ms);

@@ -91,7 +91,7 @@ fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
     leader.repair.remove_replicas(&mut leader.replicas, |_| None, 0);
     assert!(leader.replicas.proposals.pending.is_empty(), "nobody has said what it has");
     let account = |leader: &mut LeaderState, node| {
-        leader.replicas.registry.datanodes.entry(node).or_default().inventory.received(0, 0);
+        leader.replicas.registry.datanodes.entry(node).or_default().inventory.assume_whole();
     };
     account(&mut leader, 4);
     leader.replicas.queue_check(4, 9, 100, 0);
@@ -119,7 +119,7 @@ fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
 #[test]
 fn a_replica_is_in_doubt_until_an_answer_says_how_it_is() {
     let (mut leader, _guards) = leader();
-    leader.replicas.registry.datanodes.get_mut(&4).unwrap().inventory.received(0, 0);
+    leader.replicas.registry.datanodes.get_mut(&4).unwrap().inventory.assume_whole();
     let record = Chunk { state: ChunkState::Sealed as i32, length: 7, replicas: vec![4], ..Chunk::default() };
     assert!(leader.replicas.is_confirmed(9, 4, 0));
     leader.replicas.queue_check(4, 9, 7, 0);
@@ -335,7 +335,7 @@ fn full_cluster() -> (LeaderState, impl Sized) {
         let ((outgoing, order), (alive, displaced)) = (mpsc::channel(8), oneshot::channel());
         let entry = leader.replicas.registry.datanodes.entry(id).or_default();
         entry.stream = Some(Stream { id: 1, outgoing, _alive: alive });
-        entry.inventory.received(0, 0);
+        entry.inventory.assume_whole();
         leader.replicas.registry.nodes.insert(id, Node { available: 0, ..live_node() });
         (order, displaced)
     });

@@ -38,7 +38,7 @@ pub fn time_out_orders(leader: &mut LeaderState, now_ms: u64) {
 
         // These change no replica, and are simply sent again.
         if let Some(entry) = replicas.registry.datanodes.get_mut(&order.node)
-            && matches!(order.kind, OrderKind::Inventory(Some(_)))
+            && matches!(order.kind, OrderKind::Inventory(_))
         {
             entry.inventory.timed_out();
         }

@@ -60,7 +60,7 @@ fn classes_of(entry: &DatanodeEntry) -> BTreeSet<StorageClass> {
         return entry.record.classes.iter().copied().map(StorageClass::from_number).collect();
     }
 
-    // A registration has no disks, and earlier versions may report no file systems.
+    // A registration has no disks, and a datanode on an unknown machine may report no file systems.
     let of_disks = entry.disks.iter().map(|disk| disk.storage_class);
     entry
         .file_systems

@@ -12,9 +12,9 @@ use cairn_proto::control::{
 };
 use cairn_proto::fs::{Event, EventKind, Liveness, RecordEvents, RegisterDatanode, mutation, outcome};
 use cairn_proto::inventory::range_of;
-use cairn_proto::limits::{EVENTS, HEARTBEAT_MS};
+use cairn_proto::limits::HEARTBEAT_MS;
 use cairn_proto::store::Datanode;
-use cairn_proto::{Error, ErrorCode};
+use cairn_proto::{Error, ErrorCode, datanode_name, version};
 use futures::{Stream, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -118,6 +118,7 @@ where
             (leader.generation, leader.meta.incarnation, leader.replicas.registry.nodes.len())
         })
         .ok_or_else(not_leading)?;
+    check_version(shared, generation, &request)?;
     let (node, record, cluster_id) = register(shared, generation, &request, outgoing).await?;
     record_new_directories(shared, node, &request).await?;
     let require_encryption = shared.read(records::meta)?.is_some_and(|meta| requires_encryption(&meta));
@@ -128,7 +129,7 @@ where
         heartbeat_ms,
         keys,
         incarnation,
-        calls_for_pages: request.pages_inventory,
+        calls_for_pages: true,
         datanodes: datanodes as u32,
         require_encryption,
     }));
@@ -144,6 +145,23 @@ where
     tracing::info!(node, address = request.address, "datanode registered");
     shared.wake.notify_one();
     Ok(registration)
+}
+
+/// Refuses a datanode that is too old, before anything is noted of it: so it counts as one that is down. It stops, and leaves
+/// its disks as they are.
+fn check_version(shared: &Arc<Shared>, generation: u64, request: &Register) -> Result<(), Error> {
+    if version::is_served(&request.version) {
+        return Ok(());
+    }
+
+    let name = datanode_name(&request.host, &request.address);
+    let error = version::refusal(&format!("datanode {name}"), &request.version);
+    let is_new =
+        shared.with(Some(generation), |leader, _| leader.replicas.registry.note_refusal(&request.address));
+    if is_new == Some(true) {
+        tracing::error!(address = request.address, "{}", error.detail);
+    }
+    Err(error)
 }
 
 /// Finds or creates the datanode's record.
@@ -208,15 +226,13 @@ async fn register(
 
 /// Records the disks that a datanode has got, in addition to others or in their place.
 async fn record_new_directories(shared: &Arc<Shared>, node: u32, request: &Register) -> Result<(), Error> {
-    if request.new_directories.is_empty()
-        || shared.read(records::meta)?.is_none_or(|meta| meta.feature_level < EVENTS)
-    {
+    if request.new_directories.is_empty() {
         return Ok(());
     }
     let added = |path: &String| Event {
         kind: EventKind::DirectoryAdded.into(),
         node: node.into(),
-        name: cairn_proto::datanode_name(&request.host, &request.address).into(),
+        name: datanode_name(&request.host, &request.address).into(),
         value: path.clone(),
         ..Event::default()
     };
@@ -291,7 +307,7 @@ fn add_stream(
     let stream = leader.replicas.registry.last_stream;
     let entry = leader.replicas.registry.datanodes.entry(node).or_default();
     entry.record = record;
-    entry.version = cairn_proto::version::of_node(&request.version);
+    entry.version = version::of_node(&request.version);
     entry.last_message_ms = Some(now_ms);
     entry.space = request.space;
     entry.class_digest = request.class_digest;
@@ -303,7 +319,7 @@ fn add_stream(
     entry.duplicate = None;
     // A copy that was ordered on the last stream may end after the first inventory.
     let again_ms = had_copies.then_some(now_ms + millis(leader.replicas.settings.inventory_delay));
-    entry.inventory.connect(request.pages_inventory, again_ms);
+    entry.inventory.connect(again_ms);
     Registration { node, stream, generation: leader.generation, replaced }
 }
 
@@ -337,24 +353,17 @@ async fn handle_message(
             (node.is_some_and(Node::is_leaving), leader.meta.feature_level)
         })
         .ok_or_else(not_leading)?;
-    let acknowledge = || {
-        let ack = HeartbeatAck { leaving, keys: shared.capabilities.keys(), feature_level };
-        let kind = Some(namenode_message::Kind::Ack(ack));
-        // If the stream is full, its messages show that the leader is alive.
-        let _ = outgoing.try_send(Ok(NamenodeMessage { kind, ..NamenodeMessage::default() }));
-    };
     match kind {
         datanode_message::Kind::Heartbeat(_) => {
-            acknowledge();
+            let ack = HeartbeatAck { leaving, keys: shared.capabilities.keys(), feature_level };
+            let kind = Some(namenode_message::Kind::Ack(ack));
+            // If the stream is full, its messages show that the leader is alive.
+            let _ = outgoing.try_send(Ok(NamenodeMessage { kind, ..NamenodeMessage::default() }));
             probe_from_leader(shared, registration.generation, registration.node);
         }
+        // A replica has changed without an order.
         datanode_message::Kind::Inventory(page) => {
-            let ids = (page.first, page.next);
-            if reconcile(shared, registration, page, usize::MAX).await?.1 {
-                with_entry(shared, registration, |entry| entry.inventory.received(ids.0, ids.1));
-            }
-            // A datanode of version 0.1.0 sends no heartbeat between its pages, and gives up a leader that is silent.
-            acknowledge();
+            reconcile(shared, registration, page, usize::MAX).await?;
         }
         datanode_message::Kind::InventoryOutdated(_) => {
             with_entry(shared, registration, |entry| entry.inventory.outdated());
@@ -383,13 +392,13 @@ fn with_entry(
 }
 
 /// Compares a page of replicas with the records, in at most `slices` slices. Returns the chunk id at which it stopped, where 0 is
-/// the end, and whether all findings could be queued.
+/// the end.
 async fn reconcile(
     shared: &Arc<Shared>,
     registration: &Registration,
     mut page: Inventory,
     mut slices: usize,
-) -> Result<(u64, bool), Error> {
+) -> Result<u64, Error> {
     if page.next != 0 && page.next <= page.first {
         return Err(ErrorCode::Malformed.because("an inventory page that speaks for nothing"));
     }
@@ -416,7 +425,7 @@ async fn reconcile(
     if !is_queued {
         with_entry(shared, registration, |entry| entry.inventory.distrust());
     }
-    Ok((from, is_queued))
+    Ok(from)
 }
 
 /// Compares the page that a datanode has sent on order.
@@ -439,7 +448,7 @@ async fn page_done(
         });
         page.next
     } else {
-        reconcile(shared, registration, page, SLICES_PER_PAGE).await?.0
+        reconcile(shared, registration, page, SLICES_PER_PAGE).await?
     };
     let is_awaited = |leader: &mut LeaderState, _| leader.replicas.orders.take(done.order, node).is_some();
     if shared.with(Some(registration.generation), is_awaited) == Some(true) {
@@ -458,7 +467,7 @@ async fn order_done(
         .with(Some(registration.generation), |leader, now_ms| {
             let order =
                 leader.replicas.orders.get(done.order, registration.node).map(|order| match order.kind {
-                    OrderKind::Inventory(page) => (order.chunk, page),
+                    OrderKind::Inventory(page) => (order.chunk, Some(page)),
                     _ => (order.chunk, None),
                 });
             if order.is_none() && done.page.is_none() {

@@ -1,19 +1,17 @@
 //! Sets the administrative state of datanodes on an operator's request, and forgets those that are gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_metadata::forgetting::FORGOTTEN_AT_ONCE;
 use cairn_metadata::{records, settings};
 use cairn_planner::Node;
 use cairn_planner::chunk_health::is_beyond_repair;
-use cairn_planner::trash::Claim;
 use cairn_planner::what_if::{self, Absence, Objection, WhatIf, WritePolicy};
 use cairn_proto::control::{ForgetDatanodeRequest, SetDatanodeRequest};
 use cairn_proto::fs::{
     AdminState, DatanodeForgotten, ForgetDatanode, Liveness, SetDatanodeState, mutation, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_6};
 use cairn_proto::store::{Chunk, Meta};
 use cairn_proto::{Error, ErrorCode};
 
@@ -108,31 +106,18 @@ pub async fn forget(
     let ForgetDatanodeRequest { node, uid } = *request;
     let doubtful = shared.with(None, |leader, _| doubtful_with(leader, node)).ok_or_else(not_leading)??;
     let lost = lost_in_next_step(shared, node)?;
-    let mut command = ForgetDatanode { node, doubtful, uid, lost: Vec::new() };
-
-    // The leader's copy lags by a round, and the upgrade may have been finalized just before.
-    let can_give_up = shared.read_stats()?.feature_level >= LEVEL_0_6;
-    if can_give_up {
-        command.lost = lost.keys().copied().collect();
-    }
-    let is_held_up_by_trash = !can_give_up && lost.values().any(|claim| *claim == Claim::Trash);
+    let command = ForgetDatanode { node, doubtful, uid, lost };
 
     match (shared.propose)(own(mutation::Op::ForgetDatanode(command))).await?.result {
         Some(outcome::Result::DatanodeForgotten(step)) => Ok(step),
-        Some(outcome::Result::Error(error)) => match Error::from(error) {
-            error if error.code == ErrorCode::NotPermitted && is_held_up_by_trash => Err(error.code.because(
-                "it has the last replica of files in the trash; run `cairn admin finalize-upgrade` first, or restore \
-                 what you need and run `cairn trash empty --all`",
-            )),
-            error => Err(error),
-        },
+        Some(outcome::Result::Error(error)) => Err(error.into()),
         _ => Err(ErrorCode::Io.because("unexpected outcome of forgetting a datanode")),
     }
 }
 
-/// Returns the next chunks of a dead datanode that are lost with it, each with its strongest user.
-fn lost_in_next_step(shared: &Arc<Shared>, node: u32) -> Result<BTreeMap<u64, Claim>, Error> {
-    let (mut lost, mut from, mut left) = (BTreeMap::new(), 0, FORGOTTEN_AT_ONCE);
+/// Returns the next chunks of a dead datanode that are lost with it, ascending.
+fn lost_in_next_step(shared: &Arc<Shared>, node: u32) -> Result<Vec<u64>, Error> {
+    let (mut lost, mut from, mut left) = (Vec::new(), 0, FORGOTTEN_AT_ONCE);
     loop {
         let (limit, sources) = (left.min(CHECKED_AT_ONCE), vec![Source::Node(node)]);
         let slices = vec![Slice { purpose: Purpose::Audit, from, limit, sources }];
@@ -146,7 +131,7 @@ fn lost_in_next_step(shared: &Arc<Shared>, node: u32) -> Result<BTreeMap<u64, Cl
                     && let Some(view) = replicas.view(id, record, &read.records)
                     && is_beyond_repair(&view, &replicas.registry.nodes, node)
                 {
-                    lost.insert(id, view.claim);
+                    lost.push(id);
                 }
             }
         });
@@ -161,7 +146,6 @@ fn lost_in_next_step(shared: &Arc<Shared>, node: u32) -> Result<BTreeMap<u64, Cl
 
 /// Returns the datanodes whose replicas may be gone or bad, if `node` may be forgotten.
 fn doubtful_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
-    cairn_metadata::require_level(&leader.meta, LEVEL_0_2)?;
     let registry = &leader.replicas.registry;
     let Some(state) = registry.nodes.get(&node) else {
         return Err(ErrorCode::NotFound.because(format!("datanode {node}; `cairn status` lists them")));

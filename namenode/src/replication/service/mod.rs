@@ -23,7 +23,7 @@ use cairn_proto::control::{
     NamenodeMessage, ScrubRequest, SetDatanodeRequest,
 };
 use cairn_proto::fs::{self, ChunkState, Liveness};
-use cairn_proto::limits::{LEVEL_0_4, MAX_REPLICATION};
+use cairn_proto::limits::MAX_REPLICATION;
 use cairn_proto::{Error, ErrorCode};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -127,13 +127,10 @@ impl ReplicationManager {
                     wanted.clamp(1, MAX_REPLICATION) as usize,
                     default_replication as usize,
                 );
-                let avoid = leader.repair.short_chains.avoided(&request.exclude, replicas, nodes, now_ms);
+                let avoid = request.exclude.iter().copied().collect();
                 let request = PlacementRequest {
                     replicas,
-                    classes: request
-                        .classes
-                        .filter(|_| leader.meta.feature_level >= LEVEL_0_4)
-                        .unwrap_or_default(),
+                    classes: request.classes.unwrap_or_default(),
                     min_replicas: cairn_metadata::settings::min_replicas(&leader.meta) as usize,
                     is_owed: request.is_owed,
                     room: chunk_size(&leader.meta),
@@ -170,13 +167,6 @@ impl ReplicationManager {
     pub fn keep_all_uncommitted(&self, session: u64) {
         let for_ms = (self.0.settings.garbage_grace.as_millis() as u64).saturating_mul(2);
         self.0.with(None, |leader, now_ms| leader.replicas.uncommitted.renew_all(session, now_ms, for_ms));
-    }
-
-    /// As [`cairn_planner::short_chains::needs_seal`].
-    pub fn needs_seal(&self, chunk: &cairn_proto::store::Chunk) -> bool {
-        self.0.with(None, |leader, _| {
-            cairn_planner::short_chains::needs_seal(chunk, &leader.replicas.registry.nodes)
-        }) == Some(true)
     }
 
     /// Notes that a session will commit no more bytes of these chunks: without live ones they are garbage.

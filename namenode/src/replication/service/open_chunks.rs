@@ -3,7 +3,7 @@
 use cairn_metadata::records;
 use cairn_planner::commit_recovery::Connected;
 use cairn_proto::fs::{SealChunk, SessionWait};
-use cairn_proto::limits::{COMMIT_RECORDS, MAX_COMMIT_RECORDS};
+use cairn_proto::limits::MAX_COMMIT_RECORDS;
 use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode};
 
@@ -50,9 +50,6 @@ impl ReplicationManager {
             .store
             .read(&mut |view| {
                 (chunks, tails) = (Vec::new(), Vec::new());
-                if records::meta(view)?.is_none_or(|meta| meta.feature_level < COMMIT_RECORDS) {
-                    return Ok(());
-                }
                 let record = records::session(view, session)?.unwrap_or_default();
                 applied = record.applied_ops.max(record.recovered_ops);
                 for id in records::chunks_of_session(view, session)? {

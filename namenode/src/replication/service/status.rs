@@ -170,7 +170,6 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, Now { ms: no
     let Some(entry) = leader.replicas.registry.datanodes.get(&info.node) else { return };
     info.used = entry.past.bytes;
     info.certificate = entry.certificate;
-    info.lacks_coding = leader.space.stripes.lacks_coding(&leader.replicas.registry, info.node);
     if let Some(space) = &entry.space {
         info.capacity = space.capacity;
         info.available = space.available;

@@ -375,7 +375,6 @@ pub fn policy(settings: &Settings, chunk_size: u64, scarcity: Scarcity) -> Polic
         chunk_size,
         quiet_ms: millis(settings.compaction_after),
         is_pressed: false,
-        spares_dead: false,
     };
     policy.for_scarcity(scarcity)
 }

@@ -7,7 +7,6 @@ use cairn_planner::chunk_health::evaluate;
 use cairn_planner::compact::Policy;
 use cairn_planner::garbage::must_make_room;
 use cairn_proto::coding::Coding;
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, Stripe};
 
 use crate::replication::datanodes::kept_replicas::Removal;
@@ -44,7 +43,6 @@ impl Dissolution {
         replicas: &mut Replicas,
         first: u64,
         read: &Records,
-        level: u32,
         policy: Policy,
         Now { ms: now_ms, ns: now_ns }: Now,
     ) {
@@ -67,7 +65,7 @@ impl Dissolution {
                         && !must_make_room(part, &replicas.registry.nodes, |node| replicas.is_bad(id, node))
                 });
         }
-        let is_due = !is_needed || (level >= LEVEL_0_2 && is_useless(stripe, read, replicas));
+        let is_due = !is_needed || is_useless(stripe, read, replicas);
         if is_due
             && has_kept_replicas(replicas, (first, stripe), read, now_ms)
             && replicas.propose(Proposal { chunk: first, node: 0, change: Change::DissolveStripe }, now_ms)

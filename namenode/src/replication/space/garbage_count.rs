@@ -67,7 +67,7 @@ impl Space {
         }
 
         // A compaction frees what no file uses.
-        let policy = self.compaction_policy(&replicas.settings, meta).pressed(meta.feature_level);
+        let policy = self.compaction_policy(&replicas.settings, meta).pressed();
         let goes = |usage: &Usage| {
             replicas.settings.compaction && policy.frees(chunk, *usage, &replicas.registry.nodes)
         };

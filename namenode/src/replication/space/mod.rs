@@ -20,7 +20,6 @@ use cairn_planner::compact::Policy;
 use cairn_planner::repair_queue::RepairQueue;
 use cairn_planner::space::{self, Scarcity};
 use cairn_planner::usage::{Survey, Usage};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, ChunkIndex, Meta};
 
 use self::compaction::Compactor;
@@ -94,7 +93,7 @@ impl Space {
     /// Returns compaction's policy in this round.
     pub fn compaction_policy(&self, settings: &Settings, meta: &Meta) -> Policy {
         let policy = compaction::policy(settings, chunk_size(meta), self.reclaim.scarcity);
-        if self.reclaim.is_pressed { policy.pressed(meta.feature_level) } else { policy }
+        if self.reclaim.is_pressed { policy.pressed() } else { policy }
     }
 
     /// Returns the usage of a chunk, if compaction can free its space.
@@ -112,9 +111,7 @@ impl Space {
         now: Now,
     ) -> Option<(Position, i64)> {
         // A defragmentation takes space until the old chunks are compacted.
-        let is_allowed = replicas.settings.compaction
-            && meta.feature_level >= LEVEL_0_2
-            && self.reclaim.scarcity < Scarcity::greatest();
+        let is_allowed = replicas.settings.compaction && self.reclaim.scarcity < Scarcity::greatest();
         if !is_allowed {
             self.compactor.pause_search();
             return None;
@@ -133,7 +130,7 @@ impl Space {
         let record = read.get(id);
         let policy = self.compaction_policy(&replicas.settings, meta);
         self.stripes.update(id, record, chunk_size(meta), now.ms);
-        self.dissolution.update(replicas, id, read, meta.feature_level, policy, now);
+        self.dissolution.update(replicas, id, read, policy, now);
 
         let usage = record.and_then(|record| self.usage(id, record, read));
         let scarcity = record.map(|record| self.reclaim.class_scarcity.of_chunk(record)).unwrap_or_default();
@@ -183,16 +180,9 @@ impl Space {
     }
 
     /// Starts to restore lost parts of stripes, as far as the scheduler admits.
-    pub fn restore(
-        &mut self,
-        replicas: &mut Replicas,
-        meta: &Meta,
-        queue: &RepairQueue,
-        parts: LostParts,
-        now_ms: u64,
-    ) {
+    pub fn restore(&mut self, replicas: &mut Replicas, queue: &RepairQueue, parts: LostParts, now_ms: u64) {
         let awaited = &self.compactor.awaited_parts;
-        self.stripes.restore(replicas, queue, parts, meta.feature_level, awaited, now_ms);
+        self.stripes.restore(replicas, queue, parts, awaited, now_ms);
     }
 
     /// Starts and advances compactions and stripes, as far as the scheduler admits.

@@ -71,7 +71,7 @@ impl Purges {
             return;
         } else if self.writer_waited_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < RECLAIM_TIMEOUT_MS)
         {
-            // It cannot commit the bytes that it has appended, and before version 0.3.0 does not report them.
+            // It cannot commit the bytes that it has appended, and the session of an old client may not report them.
             grace.grace_ns = grace_ns.max(2 * RECLAIM_TIMEOUT_MS as i64 * 1_000_000);
         }
         let is_held = replicas.settings.hold.covers(id, record, now_ns);

@@ -11,7 +11,6 @@ use cairn_planner::striping::Group;
 use cairn_proto::coding::Coding;
 use cairn_proto::control::{ComputeReplica, order};
 use cairn_proto::fs::{Liveness, StripeInfo, StripePart};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::sort::SharedSort;
 use cairn_proto::storage_class::StorageClass;
 
@@ -123,24 +122,20 @@ impl Run {
         Task { work: Work::Repair, shares: others.filter_map(source).take(self.coding.data()).collect() }
     }
 
-    /// Returns the datanode for the lost part `index`. `level` is the cluster's feature level.
+    /// Returns the datanode for the lost part `index`.
     pub fn target(
         &self,
         index: usize,
         replicas: &Replicas,
-        level: u32,
         failed: &[u32],
         frees_space: bool,
     ) -> Option<Target> {
-        let Part { chunk, length, ref holders, ref dropping, .. } = self.parts[index];
+        let Part { chunk, length, ref holders, .. } = self.parts[index];
         let others = self.parts.iter().enumerate().filter(|(at, _)| *at != index);
         let others: Vec<u32> = others.flat_map(|(_, part)| part.holders.iter().copied()).collect();
         // A bad replica is replaced in place.
-        let mut excluded: Vec<u32> =
+        let excluded: Vec<u32> =
             holders.iter().copied().filter(|node| !replicas.is_bad(chunk, *node)).collect();
-        if level < LEVEL_0_2 {
-            excluded.extend(dropping);
-        }
         let part =
             LostPart { length, class: self.class, excluded: &excluded, others: &others, failed, frees_space };
         let is_free = |node| {

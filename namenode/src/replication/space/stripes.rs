@@ -4,7 +4,6 @@
 //! (`ComputeReplica`, then `AddReplica`), and joins all to a stripe (`FormStripe`). The restoration of a lost part only
 //! computes it. If a step fails, the run ends: parity without a stripe is garbage, and the chunks keep their replicas.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_metadata::chunk_index::SMALL_PART;
@@ -15,10 +14,10 @@ use cairn_planner::repair_queue::RepairQueue;
 use cairn_planner::scheduler::{Role, Work};
 use cairn_planner::space::Scarcity;
 use cairn_planner::striping::{Candidates, Forecast, plan};
+use cairn_proto::Error;
 use cairn_proto::control::OrderResult;
 use cairn_proto::fs::{Outcome, StripeReplica, StripesInfo, outcome};
 use cairn_proto::store::{Chunk, ChunkIndex};
-use cairn_proto::{Error, ErrorCode};
 
 use super::stripe_run::{Part, Run, Stage};
 use crate::replication::datanodes::orders::{Making, OrderKind};
@@ -58,13 +57,11 @@ pub struct Stripes {
     failures: Backoff,
     /// Lost parts for which no datanode had room outside of its reserve.
     homeless: Backoff,
-    /// By lost chunk: the datanodes that have failed to restore it. One may be of a version that cannot.
+    /// By lost chunk: the datanodes that have failed to restore it.
     failed_homes: BTreeMap<u64, Vec<u32>>,
     /// Chunk ids from which the next round looks for lost parts: for those that are not in danger, and for the others.
     restores_from: [u64; 2],
     planned_ms: u64,
-    /// Datanodes that do not know the order to compute, each with the stream on which it has said so: an upgrade ends that.
-    unable: BTreeMap<u32, u64>,
 }
 
 impl Stripes {
@@ -164,18 +161,12 @@ impl Stripes {
         }
     }
 
-    /// Whether a datanode is known to be of a version without erasure coding.
-    pub fn lacks_coding(&self, registry: &DatanodeRegistry, node: u32) -> bool {
-        self.unable.get(&node).is_some_and(|stream| stream_of(registry, node) == Some(*stream))
-    }
-
     /// Starts to restore lost parts, as far as the scheduler admits. Those that are `awaited` by compaction may use the reserves.
     pub fn restore(
         &mut self,
         replicas: &mut Replicas,
         queue: &RepairQueue,
         parts: LostParts,
-        level: u32,
         awaited: &BTreeSet<u64>,
         now_ms: u64,
     ) {
@@ -217,7 +208,7 @@ impl Stripes {
                 continue;
             }
             let failed = self.failed_homes.get(&chunk).map_or(&[][..], Vec::as_slice);
-            let node = match run.target(index, replicas, level, failed, frees_space) {
+            let node = match run.target(index, replicas, failed, frees_space) {
                 Some(Target::Free(node)) => node,
                 Some(Target::Busy) => continue,
                 None => {
@@ -252,12 +243,9 @@ impl Stripes {
         // Coding frees space, so it hurries as compaction does.
         let quiet_ms = super::compaction::policy(&replicas.settings, 0, scarcity).quiet_ms;
         let when = (quiet_ms, rand::random(), now_ms);
-        let mut nodes = Cow::Borrowed(&replicas.registry.nodes);
-        for node in self.unable.keys().filter(|node| self.lacks_coding(&replicas.registry, **node)) {
-            nodes.to_mut().remove(node);
-        }
-        let groups = plan(&self.candidates, &nodes, &mut scheduler, when, &is_usable);
-        self.forecast = Some(Forecast::new(&self.candidates, &nodes, (quiet_ms, now_ms), &is_usable));
+        let nodes = &replicas.registry.nodes;
+        let groups = plan(&self.candidates, nodes, &mut scheduler, when, &is_usable);
+        self.forecast = Some(Forecast::new(&self.candidates, nodes, (quiet_ms, now_ms), &is_usable));
         replicas.scheduler = scheduler;
         for group in groups {
             self.joining.extend(group.data.iter().map(|(chunk, ..)| *chunk));
@@ -340,9 +328,6 @@ impl Stripes {
         error: Option<Error>,
         now_ms: u64,
     ) {
-        if error.as_ref().is_some_and(|error| error.code == ErrorCode::NotSupported) {
-            self.unable.extend(stream_of(&replicas.registry, node).map(|stream| (node, stream)));
-        }
         let Some(run) = self.runs.get_mut(&id) else {
             // The run has ended; an inventory decides about the replica.
             return replicas.registry.request_inventory(node, now_ms);
@@ -451,10 +436,6 @@ impl Stripes {
     }
 }
 
-fn stream_of(registry: &DatanodeRegistry, node: u32) -> Option<u64> {
-    Some(registry.datanodes.get(&node)?.stream.as_ref()?.id)
-}
-
 #[cfg(test)]
 mod tests {
     use cairn_proto::coding::Coding;
@@ -480,29 +461,5 @@ mod tests {
             assert_eq!(leader.space.stripes.runs.is_empty(), is_given_up);
         }
         assert!(!leader.space.stripes.is_computing(3), "the parity is garbage");
-    }
-
-    #[test]
-    fn a_datanode_that_does_not_know_the_order_lacks_coding_until_it_registers_again() {
-        let mut leader = LeaderState::new(1, 1, 0, Settings::default());
-        let connect = |leader: &mut LeaderState, id| {
-            let (outgoing, _alive) = (tokio::sync::mpsc::channel(1).0, tokio::sync::oneshot::channel().0);
-            let stream = crate::replication::datanodes::registry::Stream { id, outgoing, _alive };
-            leader.replicas.registry.datanodes.entry(3).or_default().stream = Some(stream);
-        };
-        let answer = |leader: &mut LeaderState, code: ErrorCode| {
-            leader.space.stripes.compute_done(
-                &mut leader.replicas,
-                (0, 0, 3),
-                &OrderResult::default(),
-                Some(code.into()),
-                0,
-            );
-            leader.space.stripes.lacks_coding(&leader.replicas.registry, 3)
-        };
-        connect(&mut leader, 1);
-        assert!(!answer(&mut leader, ErrorCode::DiskFull) && answer(&mut leader, ErrorCode::NotSupported));
-        connect(&mut leader, 2);
-        assert!(!leader.space.stripes.lacks_coding(&leader.replicas.registry, 3));
     }
 }

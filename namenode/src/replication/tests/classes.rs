@@ -1,12 +1,10 @@
 //! Replicas that move to their storage class.
 
 use cairn_metadata::classes::is_off_class;
-use cairn_proto::fs::{CloseInodes, CreateSnapshot, RaiseFeatureLevel, SetReplication, Tiering};
-use cairn_proto::limits::LEVEL_0_4;
+use cairn_proto::fs::{CreateSnapshot, SetReplication, Tiering};
 use cairn_proto::storage_class::StorageClass;
 
 use super::*;
-use crate::propose::own;
 use crate::replication::round::leader_state::LeaderState;
 
 const SSD: StorageClass = StorageClass::SSD;
@@ -26,13 +24,11 @@ impl Moving {
         let never = Duration::from_secs(600);
         let settings = Settings { suspect_after: never, dead_after: never, scan_slice: 64, ..settings() };
         let mut cluster = TestLeader::new(settings).await;
-        apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_4 })));
 
         let mut fakes = Vec::new();
         let mut chunks = Vec::new();
         for (node, classes) in (1u32..).zip(disks) {
-            let register = Register { pages_inventory: true, ..register(node) };
-            let fake = FakeDatanode::start(&cluster, node, register).await.unwrap();
+            let fake = cluster.start(node).await.unwrap();
             fake.classes.lock().disks = classes.to_vec();
             fakes.push(fake);
 
@@ -82,7 +78,7 @@ fn put_on_ssd(cluster: &mut TestLeader, chunk: u64) {
 #[tokio::test]
 async fn moving_ten_times_the_chunks_takes_ten_times_the_work() {
     for files in [10, 100] {
-        // The third datanode knows no classes.
+        // The third datanode has no classes.
         let moving = Moving::start(&[&[HDD, SSD], &[HDD], &[], &[SSD], &[HDD, SSD]], files).await;
         moving.finish().await;
 
@@ -144,9 +140,6 @@ async fn data_of_snapshots_leaves_a_full_class_for_files_and_returns_to_ample_ro
         let at = Some(NodeRef { inode: ROOT_INODE, ..NodeRef::default() });
         moving.cluster.run(Op::CreateSnapshot(CreateSnapshot { at, name: "s".into() }));
         moving.cluster.remove(kept);
-        // No task of this leader deletes the files that have lost their names.
-        let inodes = cairn_metadata::unlinked(&*moving.cluster.store.snapshot().unwrap(), 0, 1).unwrap();
-        apply_one(&moving.cluster.store, own(Op::Close(CloseInodes { inodes })));
 
         // Returns the number of replicas on `ssd`, and that of all.
         let Moving { cluster, fakes, .. } = &mut moving;

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, ClearRange, GetLayout, answer, query};
-use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
-use crate::propose::own;
 
 fn compacting() -> Settings {
     Settings { compaction: true, compaction_after: Duration::from_millis(60), ..settings() }
@@ -177,10 +175,6 @@ async fn a_leader_may_die_at_any_moment_and_nothing_is_left_behind() {
 }
 
 impl TestLeader {
-    fn allow_defragmentations(&self) {
-        apply_one(&self.store, own(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: LEVEL_0_2 })));
-    }
-
     /// Writes a file of 100 extents that alternate between two chunks. Returns the first of these.
     fn write_fragmented(&mut self) -> u64 {
         let chunks = [self.write(), self.write()];
@@ -207,7 +201,6 @@ impl TestLeader {
 async fn a_fragmented_file_is_defragmented_once_although_a_gatherer_fails() {
     let (mut cluster, fakes) = TestLeader::with_settings(4, compacting()).await;
     *fakes[1].failing.lock() = 1;
-    cluster.allow_defragmentations();
     let file = cluster.write_fragmented();
     cluster.until("healed", |cluster| cluster.has_healed(file, &[1, 2, 3, 4])).await;
     cluster.until("ended", |cluster| cluster.info().in_flight == 0).await;
@@ -219,7 +212,6 @@ async fn a_fragmented_file_is_defragmented_once_although_a_gatherer_fails() {
 #[tokio::test]
 async fn a_defragmentation_waits_for_the_budget_and_the_next_leader_finds_the_file_again() {
     let (mut cluster, mut fakes) = TestLeader::with_settings(3, compacting()).await;
-    cluster.allow_defragmentations();
     let set_rate = |cluster: &mut TestLeader, value| {
         let name = "compaction_bytes_per_second".into();
         cluster.run(Op::ChangeSetting(fs::ChangeSetting { name, value: Some(value), uid: None }));
@@ -256,8 +248,6 @@ async fn disabled_compaction_moves_no_bytes() {
 #[tokio::test]
 async fn a_young_file_leaves_its_chunk_so_that_the_old_one_ages() {
     let (mut cluster, _fakes) = TestLeader::with_settings(3, compacting()).await;
-    let level = cairn_proto::limits::LEVEL_0_4;
-    apply_one(&cluster.store, own(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level })));
     let tiering = "3x,1d:2x".parse::<cairn_proto::policy::Policy>().unwrap().tiering();
     let at =
         |number: u64| Some(NodeRef { inode: ROOT_INODE, path: format!("f{number}").into_bytes().into() });

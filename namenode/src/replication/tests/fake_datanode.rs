@@ -13,8 +13,6 @@ pub(super) struct FakeDatanode {
     pub failing: Arc<Mutex<u32>>,
     /// The disk does not respond, and the datanode has noticed.
     pub hung: Arc<Mutex<bool>>,
-    /// Whether it knows orders to compute a part of a stripe.
-    pub computes: Arc<Mutex<bool>>,
     /// The space that heartbeats report.
     pub space: Arc<Mutex<DiskSpace>>,
     /// Number of replicas that it has listed in pages that were ordered.
@@ -74,7 +72,7 @@ pub(super) fn up(kind: datanode_message::Kind) -> Result<DatanodeMessage, Status
 
 impl FakeDatanode {
     pub async fn start(cluster: &TestLeader, number: u32, register: Register) -> Result<FakeDatanode, Error> {
-        let (is_paged, listed) = (register.pages_inventory, Arc::new(Mutex::new(0)));
+        let listed = Arc::new(Mutex::new(0));
         let (up_sender, up_receiver) = mpsc::channel(64);
         let (down_sender, mut down) = mpsc::channel(256);
         let shared = cluster.replication.0.clone();
@@ -89,21 +87,19 @@ impl FakeDatanode {
             other => panic!("{other:?}"),
         }
         let (failing, hung) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(false)));
-        let (space, computes) = (Arc::new(Mutex::new(space())), Arc::new(Mutex::new(true)));
+        let space = Arc::new(Mutex::new(space()));
         let classes = Arc::new(Mutex::new(FakeClasses::default()));
         let node = Node {
             disk: cluster.disk(number),
             disks: cluster.disks.clone(),
             failing: failing.clone(),
             hung: hung.clone(),
-            computes: computes.clone(),
             space: space.clone(),
-            is_paged,
             listed: listed.clone(),
             classes: classes.clone(),
         };
         let task = tokio::spawn(node.live(up_sender.clone(), down));
-        Ok(FakeDatanode { up: up_sender, task, failing, hung, computes, space, listed, classes })
+        Ok(FakeDatanode { up: up_sender, task, failing, hung, space, listed, classes })
     }
 }
 
@@ -112,9 +108,7 @@ struct Node {
     disks: Arc<Mutex<BTreeMap<String, Disk>>>,
     failing: Arc<Mutex<u32>>,
     hung: Arc<Mutex<bool>>,
-    computes: Arc<Mutex<bool>>,
     space: Arc<Mutex<DiskSpace>>,
-    is_paged: bool,
     listed: Arc<Mutex<usize>>,
     classes: Arc<Mutex<FakeClasses>>,
 }
@@ -127,9 +121,6 @@ impl Node {
     ) -> Option<Error> {
         let mut heartbeats = tokio::time::interval(Duration::from_millis(50));
         let mut was_hung = false;
-        if !self.is_paged {
-            up_sender.send(up(self.inventory())).await.ok()?;
-        }
         loop {
             let answer = tokio::select! {
                 _ = heartbeats.tick() => Some(self.report(&mut was_hung)),
@@ -145,12 +136,11 @@ impl Node {
         }
     }
 
-    /// Returns a heartbeat, or the inventory if the disk has just stopped or resumed responding.
+    /// Returns a heartbeat, or outdates the inventory if the disk has just stopped or resumed responding.
     fn report(&self, was_hung: &mut bool) -> datanode_message::Kind {
         let is_hung = *self.hung.lock();
         if std::mem::replace(was_hung, is_hung) != is_hung {
-            let outdated = datanode_message::Kind::InventoryOutdated(control::InventoryOutdated {});
-            return if self.is_paged { outdated } else { self.inventory() };
+            return datanode_message::Kind::InventoryOutdated(control::InventoryOutdated {});
         }
         let space = *self.space.lock();
         let disks = self.classes.lock().disks.clone();
@@ -180,10 +170,6 @@ impl Node {
         };
         let is_hung = *self.hung.lock();
         self.disk.lock().iter().filter(|_| !is_hung).map(report).collect()
-    }
-
-    fn inventory(&self) -> datanode_message::Kind {
-        datanode_message::Kind::Inventory(Inventory { replicas: self.replicas(), ..Inventory::default() })
     }
 
     /// Returns a page of all digests, or of four replicas.
@@ -217,7 +203,6 @@ impl Node {
                 let done = OrderResult { order: id, page: Some(self.page(page)), ..OrderResult::default() };
                 return datanode_message::Kind::OrderResult(done);
             }
-            Some(order::Kind::Inventory(_)) => return self.inventory(),
             Some(_) if is_hung => Err(ErrorCode::DiskFailed.into()),
             Some(order::Kind::Seal(seal)) => self.seal(seal.chunk, seal.length),
             Some(order::Kind::Delete(delete)) => {
@@ -226,14 +211,14 @@ impl Node {
             }
             Some(order::Kind::Copy(copy)) => self.copy(&copy),
             Some(order::Kind::Gather(gather)) => self.gather(&gather),
-            Some(order::Kind::Scrub(_) | order::Kind::ReadCommits(_) | order::Kind::Probe(_)) => {
-                Ok((0, Bytes::new()))
+            Some(order::Kind::ReadCommits(read)) => {
+                let length = self.disk.lock().get(&read.chunk).map(|replica| replica.length);
+                length.map(|length| (length, Bytes::new())).ok_or(ErrorCode::ChunkNotFound.into())
             }
-            Some(order::Kind::Compute(compute)) if *self.computes.lock() => self.compute(&compute),
-            Some(order::Kind::Relocate(_)) if storage_class != 0 => Ok((0, Bytes::new())),
-            Some(order::Kind::Compute(_) | order::Kind::Relocate(_)) | None => {
-                Err(ErrorCode::Malformed.into())
-            }
+            Some(order::Kind::Scrub(_) | order::Kind::Probe(_)) => Ok((0, Bytes::new())),
+            Some(order::Kind::Compute(compute)) => self.compute(&compute),
+            Some(order::Kind::Relocate(_)) => Ok((0, Bytes::new())),
+            Some(order::Kind::Inventory(_)) | None => Err(ErrorCode::Malformed.into()),
         };
         let done = match result {
             Ok((length, blake3)) => {

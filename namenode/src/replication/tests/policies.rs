@@ -1,11 +1,9 @@
 //! Files that ask for more replicas than others, or than there are datanodes.
 
 use cairn_proto::control::SetDatanodeRequest;
-use cairn_proto::fs::{AdminState, RaiseFeatureLevel, SetReplication};
-use cairn_proto::limits::LEVEL_0_4;
+use cairn_proto::fs::{AdminState, SetReplication};
 
 use super::*;
-use crate::propose::own;
 
 fn set_replication(cluster: &mut TestLeader, chunk: u64, replication: u32) {
     let at = Some(NodeRef { inode: ROOT_INODE, path: format!("f{chunk}").into_bytes().into() });
@@ -38,7 +36,6 @@ async fn ten_replicas_on_four_datanodes_are_healthy_and_let_one_leave_but_not_di
 #[tokio::test]
 async fn a_policy_that_falls_while_the_chunk_is_open_applies_after_the_seal() {
     let (mut cluster, _fakes) = TestLeader::with_nodes(3).await;
-    apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_4 })));
     let chunk = cluster.write_open();
     set_replication(&mut cluster, chunk, 2);
     assert_eq!(cluster.chunk(chunk).unwrap().replication, 3);

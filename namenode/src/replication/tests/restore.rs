@@ -3,8 +3,7 @@
 use cairn_metadata::store::{Txn, View};
 use cairn_metadata::{records, restore};
 use cairn_proto::control::SetDatanodeRequest;
-use cairn_proto::fs::{AcceptRestore, AdminState, RaiseFeatureLevel, RecordBackup};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4};
+use cairn_proto::fs::{AcceptRestore, AdminState, RecordBackup};
 use cairn_proto::store::Meta;
 
 use super::*;
@@ -17,14 +16,6 @@ impl TestLeader {
     pub(super) fn meta(&self) -> Meta {
         let view: Box<dyn View + Send> = self.store.snapshot().unwrap();
         records::meta(&*view).unwrap().unwrap()
-    }
-
-    /// Removes the file of a chunk at a feature level that keeps files without names for the leader.
-    pub(super) fn delete_file(&mut self, chunk: u64) {
-        let view = self.store.snapshot().unwrap();
-        let entry = records::dentry(&*view, ROOT_INODE, format!("f{chunk}").as_bytes()).unwrap().unwrap();
-        self.remove(chunk);
-        apply_one(&self.store, own(Op::Close(fs::CloseInodes { inodes: vec![entry.inode] })));
     }
 
     /// Ends the leadership and the streams, makes the records a restored state, and lets `change` move replicas.
@@ -57,25 +48,19 @@ impl TestLeader {
     /// Waits until the leader has purged and deleted a new chunk, as it would any other that it does not keep.
     async fn outlast_garbage(&mut self) {
         let chunk = self.write();
-        self.delete_file(chunk);
+        self.remove(chunk);
         self.until("new garbage is gone", |cluster| cluster.holders(chunk).is_empty()).await;
     }
 }
 
-async fn upgraded() -> (TestLeader, Vec<FakeDatanode>) {
-    let (cluster, fakes) = TestLeader::with_nodes(4).await;
-    apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_2 })));
-    (cluster, fakes)
-}
-
 #[tokio::test]
 async fn garbage_that_a_backup_names_stays_and_leaves_a_decommissioned_datanode() {
-    let (mut cluster, fakes) = upgraded().await;
+    let (mut cluster, fakes) = TestLeader::with_nodes(4).await;
     let chunk = cluster.write();
     cluster.until("sealed", |cluster| cluster.is_tidy(chunk, &ALL)).await;
     let Meta { time_ns, next_chunk, .. } = cluster.meta();
     apply_one(&cluster.store, own(Op::RecordBackup(RecordBackup { time_ns, next_chunk, result: None })));
-    cluster.delete_file(chunk);
+    cluster.remove(chunk);
     cluster.outlast_garbage().await;
     assert!(cluster.is_tidy(chunk, &ALL));
 
@@ -94,7 +79,7 @@ async fn garbage_that_a_backup_names_stays_and_leaves_a_decommissioned_datanode(
 
 #[tokio::test]
 async fn no_replica_from_before_a_restore_is_deleted_until_it_is_accepted() {
-    let (mut cluster, fakes) = upgraded().await;
+    let (mut cluster, fakes) = TestLeader::with_nodes(4).await;
     // So that only the restore keeps garbage.
     cluster.run(Op::ChangeSetting(fs::ChangeSetting {
         name: "backup_hold_ms".into(),
@@ -111,7 +96,7 @@ async fn no_replica_from_before_a_restore_is_deleted_until_it_is_accepted() {
             }
         })
         .await;
-    cluster.delete_file(removed);
+    cluster.remove(removed);
     cluster
         .until("a replica is surplus", |cluster| !cluster.chunk(known).unwrap().pending_deletion.is_empty())
         .await;
@@ -127,7 +112,7 @@ async fn no_replica_from_before_a_restore_is_deleted_until_it_is_accepted() {
 
 #[tokio::test]
 async fn a_restored_leader_finds_replicas_that_have_moved_or_grown() {
-    let (mut cluster, fakes) = upgraded().await;
+    let (mut cluster, fakes) = TestLeader::with_nodes(4).await;
     let (moved, grown) = (cluster.write(), cluster.write_open());
     cluster.until("sealed", |cluster| cluster.is_tidy(moved, &ALL)).await;
     let longer = Replica { length: 3 * LENGTH, ..SEALED };
@@ -164,13 +149,13 @@ async fn a_restored_leader_finds_replicas_that_have_moved_or_grown() {
 
 #[tokio::test]
 async fn a_replica_of_held_garbage_is_removed_only_beside_a_verified_one() {
-    let (mut cluster, fakes) = upgraded().await;
+    let (mut cluster, fakes) = TestLeader::with_nodes(4).await;
     let (evicted, dropped) = (cluster.write(), cluster.write());
     cluster.until("sealed", |cluster| cluster.is_tidy(evicted, &ALL) && cluster.is_tidy(dropped, &ALL)).await;
     let Meta { time_ns, next_chunk, .. } = cluster.meta();
     apply_one(&cluster.store, own(Op::RecordBackup(RecordBackup { time_ns, next_chunk, result: None })));
-    cluster.delete_file(evicted);
-    cluster.delete_file(dropped);
+    cluster.remove(evicted);
+    cluster.remove(dropped);
 
     let holders = cluster.chunk(dropped).unwrap().replicas;
     for node in &holders[1..] {
@@ -193,7 +178,6 @@ async fn a_replica_of_held_garbage_is_removed_only_beside_a_verified_one() {
 #[tokio::test]
 async fn a_replica_of_a_chunk_that_was_never_allocated_starts_a_restore() {
     let (mut cluster, _fakes) = TestLeader::with_nodes(3).await;
-    apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_4 })));
     let open = cluster.write_open();
     let unknown = open + 5;
     cluster.disk(4).lock().insert(unknown, SEALED);

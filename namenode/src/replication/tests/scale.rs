@@ -3,12 +3,10 @@
 use cairn_metadata::key;
 use cairn_metadata::store::{Table, Txn};
 use cairn_proto::control::{ForgetDatanodeRequest, SetDatanodeRequest};
-use cairn_proto::fs::{AdminState, RaiseFeatureLevel, SetReplication};
-use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::fs::{AdminState, SetReplication};
 use prost::Message;
 
 use super::*;
-use crate::propose::own;
 use crate::replication::datanodes::registry::MAX_QUEUED_CHECKS;
 use crate::replication::round::leader_state::LeaderState;
 
@@ -18,7 +16,6 @@ impl TestLeader {
     /// Starts four datanodes, and writes twelve chunks.
     async fn indexed() -> (TestLeader, Vec<FakeDatanode>, Vec<u64>) {
         let (mut cluster, fakes) = TestLeader::with_nodes(4).await;
-        apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL })));
         let mut chunks = Vec::new();
         while chunks.len() < 12 || !chunks.iter().any(|chunk| cluster.holders(*chunk).contains(&1)) {
             chunks.push(cluster.write());
@@ -69,7 +66,7 @@ async fn only_a_datanode_whose_replicas_differ_from_the_records_lists_them() {
 #[tokio::test]
 async fn work_that_nobody_tells_the_leader_of_is_found_in_the_lists() {
     let (mut cluster, _fakes, chunks) = TestLeader::indexed().await;
-    cluster.delete_file(chunks[0]);
+    cluster.remove(chunks[0]);
     for (chunk, replication) in [(chunks[1], 4), (chunks[2], 1)] {
         let at = Some(NodeRef { inode: ROOT_INODE, path: format!("f{chunk}").into_bytes().into() });
         cluster.run(Op::SetReplication(SetReplication { at, replication, ..Default::default() }));
@@ -158,10 +155,15 @@ async fn an_inventory_with_more_doubts_than_can_be_queued_is_not_whole() {
         })
     };
     cluster.store.write(Durability::Applied, fill).unwrap();
-    let _unasked =
-        FakeDatanode::start(&cluster, 1, Register { pages_inventory: false, ..register(1) }).await.unwrap();
+
+    // These records are in no digest, so the first inventory finds no difference.
+    let fake = cluster.start(1).await.unwrap();
+    let is_whole = |leader: &mut LeaderState| leader.replicas.registry.datanodes[&1].inventory.is_whole();
+    cluster.until("it has reported", |cluster| cluster.leader(is_whole)).await;
+
+    fake.up.send(up(datanode_message::Kind::Inventory(Inventory::default()))).await.unwrap();
     cluster
         .until("its page is compared", |cluster| cluster.leader(|leader| !leader.replicas.bad.is_empty()))
         .await;
-    assert!(!cluster.leader(|leader| leader.replicas.registry.datanodes[&1].inventory.is_whole()));
+    cluster.until("it is distrusted", |cluster| !cluster.leader(is_whole)).await;
 }

@@ -1,9 +1,6 @@
 //! Stripes that lose parts.
 
-use cairn_proto::fs::{
-    AddReplica, BeginStripe, FormStripe, RaiseFeatureLevel, RecordBackup, SetReplication, StripeReplica,
-};
-use cairn_proto::limits::{CODINGS, FEATURE_LEVEL};
+use cairn_proto::fs::{AddReplica, BeginStripe, FormStripe, RecordBackup, SetReplication, StripeReplica};
 
 use super::*;
 use crate::replication::scans::Trigger;
@@ -14,10 +11,9 @@ const CODING: u32 = 0x201;
 impl TestLeader {
     /// Starts three datanodes, and writes two chunks of coded files to all of them. Returns them with their parity, which
     /// the third datanode has.
-    async fn with_parts(level: u32) -> (TestLeader, Vec<FakeDatanode>, [u64; 3]) {
+    async fn with_parts() -> (TestLeader, Vec<FakeDatanode>, [u64; 3]) {
         let patient = Settings { garbage_grace: Duration::from_secs(3600), ..settings() };
         let (mut cluster, fakes) = TestLeader::with_settings(3, patient).await;
-        cluster.as_leader(Op::RaiseFeatureLevel(RaiseFeatureLevel { level }));
         let data = [cluster.write(), cluster.write()];
         cluster.until("sealed", |cluster| data.iter().all(|chunk| cluster.is_tidy(*chunk, &[1, 2, 3]))).await;
         let begun =
@@ -76,7 +72,7 @@ impl TestLeader {
 
 #[tokio::test]
 async fn a_lost_part_is_restored_where_it_was_to_be_deleted_and_sharing_is_reported() {
-    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts(FEATURE_LEVEL).await;
+    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts().await;
     drop(fakes.remove(0));
     cluster.until("gone", |cluster| cluster.live() == 2).await;
     cluster.form(chunks);
@@ -93,29 +89,14 @@ async fn a_lost_part_is_restored_where_it_was_to_be_deleted_and_sharing_is_repor
 }
 
 #[tokio::test]
-async fn a_lost_part_reaches_a_datanode_that_cannot_compute() {
-    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts(CODINGS).await;
-    cluster.form(chunks);
-    cluster.until_coded(chunks).await;
-    let old = cluster.start(4).await.unwrap();
-    *old.computes.lock() = false;
-    drop(fakes.remove(0));
-    cluster
-        .until("apart", |cluster| {
-            chunks.iter().any(|chunk| cluster.counts_on(*chunk, 4)) && cluster.is_healthy()
-        })
-        .await;
-}
-
-#[tokio::test]
 async fn a_stripe_protects_the_garbage_that_a_backup_holds_until_it_has_to_make_room() {
-    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts(FEATURE_LEVEL).await;
+    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts().await;
     cluster.form(chunks);
     cluster.until_coded(chunks).await;
     let meta = cluster.meta();
     let backup = RecordBackup { time_ns: meta.time_ns, next_chunk: meta.next_chunk, result: None };
     cluster.as_leader(Op::RecordBackup(backup));
-    chunks[..2].iter().for_each(|chunk| cluster.delete_file(*chunk));
+    chunks[..2].iter().for_each(|chunk| cluster.remove(*chunk));
     // A round that an event starts is the first to read both.
     chunks.iter().for_each(|chunk| cluster.replication.recheck_chunk(*chunk));
     assert!(cluster.replication.0.round(1, Trigger::Event));
@@ -134,7 +115,7 @@ async fn a_stripe_protects_the_garbage_that_a_backup_holds_until_it_has_to_make_
 
 #[tokio::test]
 async fn a_bad_part_is_replaced_in_place_and_counts_again() {
-    let (mut cluster, fakes, chunks) = TestLeader::with_parts(FEATURE_LEVEL).await;
+    let (mut cluster, fakes, chunks) = TestLeader::with_parts().await;
     cluster.form(chunks);
     cluster.until_coded(chunks).await;
     cluster.disk(2).lock().get_mut(&chunks[1]).unwrap().good = false;
@@ -145,7 +126,7 @@ async fn a_bad_part_is_replaced_in_place_and_counts_again() {
 
 #[tokio::test]
 async fn more_losses_than_parity_are_missing_and_the_rest_does_without_the_stripe() {
-    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts(FEATURE_LEVEL).await;
+    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts().await;
     cluster.form(chunks);
     cluster.until_coded(chunks).await;
     fakes.remove(2);
@@ -164,7 +145,7 @@ async fn more_losses_than_parity_are_missing_and_the_rest_does_without_the_strip
 
 #[tokio::test]
 async fn no_datanode_is_decommissioned_that_a_stripe_needs() {
-    let (mut cluster, _fakes, chunks) = TestLeader::with_parts(FEATURE_LEVEL).await;
+    let (mut cluster, _fakes, chunks) = TestLeader::with_parts().await;
     cluster.form(chunks);
     cluster.until_coded(chunks).await;
     let name = "default_replication".into();

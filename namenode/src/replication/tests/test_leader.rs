@@ -5,21 +5,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_host::clock::{Clock, RealClock};
-use cairn_metadata::apply;
 use cairn_metadata::memory::MemoryStore;
 use cairn_metadata::store::{Durability, Store};
+use cairn_metadata::{apply, records};
 use cairn_proto::control::{DiskSpace, Register};
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     self, AllocateChunk, Command, CommandBatch, CommitExtents, CreateFile, Cred, Extent, FileCommit,
-    InitializeCluster, Mutation, NodeRef, OpenSession, SealChunk, Unlink, file_commit, outcome,
+    InitializeCluster, Mutation, NodeRef, OpenSession, RaiseFeatureLevel, SealChunk, Unlink, file_commit,
+    outcome,
 };
+use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ROOT_INODE};
 use parking_lot::Mutex;
 
 use super::fake_datanode::FakeDatanode;
 use crate::fatal::FatalSignal;
+use crate::propose::own;
 use crate::replication::round::leader_state::LeaderState;
 use crate::replication::service::shared::Propose;
 use crate::replication::{ReplicationManager, Settings};
@@ -73,6 +76,14 @@ pub fn apply_one(store: &MemoryStore, command: Command) -> fs::Outcome {
 
 impl TestLeader {
     pub async fn new(settings: Settings) -> TestLeader {
+        let cluster = TestLeader::unraised(settings);
+        cluster.raise_level();
+        cluster.replication.lead(1).await;
+        cluster
+    }
+
+    /// Returns a cluster with the state that the first release has stored, and no leader yet.
+    pub fn unraised(settings: Settings) -> TestLeader {
         let store = Arc::new(MemoryStore::default());
         let log = store.clone();
         let propose: Propose = Arc::new(move |command| {
@@ -98,8 +109,11 @@ impl TestLeader {
             panic!("no session");
         };
         cluster.session = opened.session;
-        cluster.replication.lead(1).await;
         cluster
+    }
+
+    pub fn raise_level(&self) {
+        apply_one(&self.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL })));
     }
 
     /// Starts datanodes 1 to `nodes`, each with a stream.
@@ -179,9 +193,14 @@ impl TestLeader {
         chunk
     }
 
+    /// Removes the file of a chunk, and deletes it as the leader's task for files without names would.
     pub fn remove(&mut self, chunk: u64) {
+        let view = self.store.snapshot().unwrap();
+        let entry = records::dentry(&*view, ROOT_INODE, format!("f{chunk}").as_bytes()).unwrap().unwrap();
+
         let at = Some(NodeRef { inode: ROOT_INODE, path: format!("f{chunk}").into_bytes().into() });
         self.run(Op::Unlink(Unlink { at, skip_trash: false, remover: 0, is_journal: false }));
+        apply_one(&self.store, own(Op::Close(fs::CloseInodes { inodes: vec![entry.inode] })));
     }
 
     pub fn chunk(&self, id: u64) -> Option<Chunk> {
@@ -255,8 +274,7 @@ pub fn register(number: u32) -> Register {
         rack: "r".into(),
         host: format!("h{number}"),
         space: Some(space()),
-        // The others are of version 0.1.0.
-        pages_inventory: number != 3,
+        version: cairn_proto::version::VERSION.into(),
         ..Register::default()
     }
 }
