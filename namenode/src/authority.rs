@@ -250,9 +250,6 @@ pub fn is_founded(config: &Config) -> bool {
 }
 
 async fn adopt(member: &Member, tls: &Tls, dir: &Path) -> Result<(), Error> {
-    // A namenode of an earlier version does not know the command.
-    let meta = member.view(cairn_metadata::meta)?.unwrap_or_default();
-    cairn_metadata::require_level(&meta, cairn_proto::limits::LEVEL_0_2)?;
     store(member, adoption::adopt(dir, &read_certificate(tls.dir())?, member.clock.now_ns())?, None).await
 }
 

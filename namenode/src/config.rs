@@ -110,7 +110,7 @@ cairn_ops::settings! {
         observer: Option<Observer> = None;
         /// Whether the leader reads all chunks now and then; a simulation turns that off to see that the index finds all work.
         audits_chunks: bool = true;
-        /// Highest feature level of a cluster that this namenode forms; a simulation starts at those of earlier releases.
+        /// Highest feature level of a cluster that this namenode forms; a simulation starts at that of the last release.
         max_initial_level: u32 = cairn_proto::limits::FEATURE_LEVEL;
     }
 }

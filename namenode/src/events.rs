@@ -15,11 +15,9 @@ use cairn_proto::datanode_name;
 use cairn_proto::fs::{
     AdminState, ClusterStatus, DatanodeInfo, Event, EventKind, Liveness, RecordEvents, mutation,
 };
-use cairn_proto::limits::{EVENTS, LEVEL_0_2, LEVEL_0_6};
 use cairn_proto::store::EventLog;
 
 use crate::dashboard::status;
-use crate::membership::features::stored_level;
 use crate::membership::member::Member;
 use crate::propose::own;
 
@@ -40,7 +38,7 @@ pub async fn keep(member: Weak<Member>) {
         next_tick(INTERVAL).await;
         let (proposer, events) = {
             let Some(member) = member.upgrade() else { return };
-            if member.refusal().is_some() || stored_level(&*member.store).is_none_or(|level| level < EVENTS) {
+            if member.refusal().is_some() {
                 damper.interrupt();
                 continue;
             }
@@ -164,14 +162,12 @@ fn due_events(
         };
         add(Subject::Leader, status.term > log.term, elected);
     }
-    if status.fs.as_ref().is_some_and(|fs| fs.feature_level >= LEVEL_0_6) {
-        for node in status.namenodes.iter().filter(|node| node.voter) {
-            let is_down = !node.reachable && !node.leader;
-            let kind = if is_down { EventKind::NamenodeUnreachable } else { EventKind::NamenodeReachable };
-            let event =
-                Event { kind: kind.into(), node: node.id, name: node.address.clone(), ..Event::default() };
-            add(Subject::Namenode(node.id), is_down != events::is_unreachable(log, node.id), event);
-        }
+    for node in status.namenodes.iter().filter(|node| node.voter) {
+        let is_down = !node.reachable && !node.leader;
+        let kind = if is_down { EventKind::NamenodeUnreachable } else { EventKind::NamenodeReachable };
+        let event =
+            Event { kind: kind.into(), node: node.id, name: node.address.clone(), ..Event::default() };
+        add(Subject::Namenode(node.id), is_down != events::is_unreachable(log, node.id), event);
     }
     for node in &status.datanodes {
         let is_recorded_dead = events::silent_since(log, node.node).is_some();
@@ -201,19 +197,16 @@ fn due_events(
         let event = Event { bytes: repair.bytes_left, ..chunk_event(kind, chunks) };
         add(Subject::Chunks, is_known && kind != recorded, event);
     }
-    if status.fs.as_ref().is_some_and(|fs| fs.feature_level >= LEVEL_0_2) {
-        events.extend(changed_members(log, status));
-        for node in &status.datanodes {
-            let changes = changed_directories(log, node);
-            // A disk that hangs now and then fails and returns by itself.
-            if damper.due(Subject::Directories(node.node), changes.first().map(Event::kind), now_ms).is_some()
-            {
-                events.extend(changes);
-            }
-            if node.admin() == AdminState::Decommissioning && is_drained(node, &repair) {
-                let drained = of_datanode(EventKind::DatanodeDrained, node, "");
-                events.extend(events::begins(log, &drained).then_some(drained));
-            }
+    events.extend(changed_members(log, status));
+    for node in &status.datanodes {
+        let changes = changed_directories(log, node);
+        // A disk that hangs now and then fails and returns by itself.
+        if damper.due(Subject::Directories(node.node), changes.first().map(Event::kind), now_ms).is_some() {
+            events.extend(changes);
+        }
+        if node.admin() == AdminState::Decommissioning && is_drained(node, &repair) {
+            let drained = of_datanode(EventKind::DatanodeDrained, node, "");
+            events.extend(events::begins(log, &drained).then_some(drained));
         }
     }
     events
@@ -269,7 +262,7 @@ fn nanoseconds(ms: u64) -> i64 {
 mod tests {
     use std::cell::Cell;
 
-    use cairn_proto::fs::{FailedDirectory, FsStats, NamenodeInfo, RepairInfo};
+    use cairn_proto::fs::{FailedDirectory, NamenodeInfo, RepairInfo};
 
     use super::*;
 
@@ -336,9 +329,8 @@ mod tests {
     fn only_a_lasting_failure_or_return_of_a_namenode_is_an_event() {
         let of_namenode = |kind: EventKind| Event { kind: kind.into(), node: 2, ..Event::default() };
         // Returns the events of so many seconds in which the namenode stays as it is.
-        let due = |log: &EventLog, node: &NamenodeInfo, feature_level, seconds: u64| {
-            let fs = Some(FsStats { feature_level, ..Default::default() });
-            let status = ClusterStatus { namenodes: vec![node.clone()], fs, ..Default::default() };
+        let due = |log: &EventLog, node: &NamenodeInfo, seconds: u64| {
+            let status = ClusterStatus { namenodes: vec![node.clone()], ..Default::default() };
             let mut damper = Damper::default();
             let each = |second| due_events(log, &status, || 0, &mut damper, (second * 1000, 1));
             kinds(&Vec::from_iter((0..=seconds).flat_map(each)))
@@ -348,14 +340,13 @@ mod tests {
 
         let mut log =
             EventLog { standing: vec![of_namenode(EventKind::NamenodeJoined)], ..Default::default() };
-        assert_eq!(due(&log, &up, LEVEL_0_6, 5), []);
-        assert_eq!(due(&log, &down, LEVEL_0_6, 4), []);
-        assert_eq!(due(&log, &down, LEVEL_0_6, 5), [EventKind::NamenodeUnreachable]);
-        assert_eq!(due(&log, &down, LEVEL_0_6 - 1, 5), [], "an earlier version would not keep the state");
+        assert_eq!(due(&log, &up, 5), []);
+        assert_eq!(due(&log, &down, 4), []);
+        assert_eq!(due(&log, &down, 5), [EventKind::NamenodeUnreachable]);
 
         log.standing.push(of_namenode(EventKind::NamenodeUnreachable));
-        assert_eq!(due(&log, &down, LEVEL_0_6, 5), []);
-        assert_eq!(due(&log, &up, LEVEL_0_6, 5), [EventKind::NamenodeReachable]);
+        assert_eq!(due(&log, &down, 5), []);
+        assert_eq!(due(&log, &up, 5), [EventKind::NamenodeReachable]);
     }
 
     #[test]
@@ -423,8 +414,6 @@ mod tests {
         node.failed = vec![FailedDirectory { path: "/d".repeat(200), ..Default::default() }];
         (node.traffic, node.vacant, node.admin) =
             (Some(Default::default()), true, AdminState::Decommissioning.into());
-        assert_eq!(due(&EventLog::default(), &status), [], "an earlier version would not keep their state");
-        status.fs = Some(FsStats { feature_level: LEVEL_0_2, ..Default::default() });
         let log = EventLog { standing: due(&EventLog::default(), &status), ..EventLog::default() };
         assert_eq!(kinds(&log.standing), [NamenodeJoined, DirectoryFailed, DatanodeDrained]);
         assert_eq!(due(&log, &status), []);

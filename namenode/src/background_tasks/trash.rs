@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use cairn_host::clock::Clock;
 use cairn_metadata::store::{StoreError, View};
-use cairn_metadata::trash::expiry::{self, Expiry, MetadataSpace, NO_ITEM, Victims};
+use cairn_metadata::trash::expiry::{Expiry, MetadataSpace, NO_ITEM, Victims};
 use cairn_metadata::{records, trash};
 use cairn_planner::trash::shortage::Wave;
 use cairn_planner::trash::survey::Surveying;
-use cairn_proto::fs::{PurgeTrash, ReviewPolicy, mutation, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_5};
+use cairn_proto::fs::{ReviewPolicy, mutation, outcome};
 use cairn_proto::store::Meta;
 use tokio::time::Instant;
 
@@ -140,10 +139,10 @@ impl EmptyTrash {
     }
 
     /// Has the classes of chunks decided anew whose files are partly in the trash.
-    fn review(&mut self, meta: &Meta) -> Step {
+    fn review(&mut self) -> Step {
         let left = &mut self.surveyor.outdated;
         let outdated = left.split_off(left.len().saturating_sub(MAX_OUTDATED));
-        let is_due = !outdated.is_empty() && meta.feature_level >= LEVEL_0_5;
+        let is_due = !outdated.is_empty();
         is_due.then_some((NO_ITEM, mutation::Op::ReviewPolicy(ReviewPolicy { chunk: 0, outdated })))
     }
 }
@@ -160,16 +159,11 @@ impl PeriodicTask for EmptyTrash {
         }
         self.datanodes.set_trash_space(self.surveyor.space.clone());
 
-        if meta.feature_level < LEVEL_0_2 {
-            let due = expiry::due(view, self.clock.now_ns(), after)?;
-            return Ok(due.map(|item| (item, mutation::Op::PurgeTrash(PurgeTrash { item }))));
-        }
-
         // Writers may wait for the first of these. What was rejected is chosen again by a later wave.
         if after == NO_ITEM {
             self.victims = Victims::default();
         }
-        if let Some(step) = self.give_way(view)?.or_else(|| self.review(&meta)) {
+        if let Some(step) = self.give_way(view)?.or_else(|| self.review()) {
             return Ok(Some(step));
         }
 

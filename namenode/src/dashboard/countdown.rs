@@ -115,10 +115,7 @@ fn leaves_too_few(status: &ClusterStatus, silent: &DatanodeInfo) -> bool {
 
 /// Rounds up to whole seconds, so that a wait never reads as "0 s".
 fn time_left(ms: u64) -> String {
-    match ms.div_ceil(1000).max(1) {
-        seconds @ ..60 => format!("{seconds} s"),
-        seconds => span(seconds.saturating_mul(1000)),
-    }
+    span(ms.div_ceil(1000).max(1).saturating_mul(1000))
 }
 
 #[cfg(test)]

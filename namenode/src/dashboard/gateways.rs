@@ -50,12 +50,12 @@ mod tests {
             let session = SessionInfo { client: client.into(), ..SessionInfo::default() };
             describe(&session).map(|gateway| gateway["urls"].clone())
         };
-        assert_eq!(urls("cairn-s3@b:1 0.3.0 https://b:9000 eu west"), Some(json!(["https://b:9000"])));
+        assert_eq!(urls("cairn-s3@b:1 0.6.0 https://b:9000 eu west"), Some(json!(["https://b:9000"])));
         assert_eq!(
-            urls("cairn-hdfs@b:1 0.3.0 hdfs://b:1 http://b:2"),
+            urls("cairn-hdfs@b:1 0.6.0 hdfs://b:1 http://b:2"),
             Some(json!(["hdfs://b:1", "http://b:2"]))
         );
-        for other in ["", "cairn-s3@b:1 0.3.0", "cairn-mount@b:1 0.3.0 /mnt/http://b"] {
+        for other in ["", "cairn-s3@b:1 0.6.0", "cairn-mount@b:1 0.6.0 /mnt/http://b"] {
             assert_eq!(urls(other), None, "{other}");
         }
     }

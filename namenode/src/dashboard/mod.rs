@@ -35,6 +35,7 @@ use cairn_ops::summary::Summary;
 use cairn_proto::Error;
 use cairn_proto::control::{DashboardQuery, DashboardReply};
 use cairn_proto::fs::Cred;
+use cairn_proto::units::span;
 use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use serde_json::json;
@@ -171,7 +172,7 @@ async fn forward(
     let reply = match tokio::time::timeout(LEADER_TIMEOUT, client.query_dashboard(request)).await {
         Ok(Ok(reply)) => reply.into_inner(),
         Ok(Err(status)) => return Err(status.message().to_owned()),
-        Err(_) => return Err(format!("not within {} s", LEADER_TIMEOUT.as_secs())),
+        Err(_) => return Err(format!("not within {}", span(LEADER_TIMEOUT.as_millis() as u64))),
     };
     match reply.error {
         Some(error) => Err(Error::from(error).to_string()),

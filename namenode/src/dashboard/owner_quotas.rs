@@ -6,12 +6,10 @@ use std::collections::BTreeSet;
 use cairn_ops::owner_quota::{self, Label};
 use cairn_proto::fs::owner::Id;
 use cairn_proto::fs::{Cred, ListOwners, Owner, OwnerUsage, answer, query};
-use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::sort::SharedSort;
 use serde_json::{Value, json};
 
 use super::api::{ApiResponse, ask, unreadable};
-use super::metrics::status;
 use super::owners::Owners;
 use crate::membership::member::Member;
 
@@ -25,12 +23,6 @@ struct Selection {
 
 /// Answers with the owners that are over their limits, then the largest. A user gets only their own uid and groups.
 pub fn list(member: &Member, cred: &Cred) -> Result<Value, ApiResponse> {
-    let stats = status(member).and_then(|status| status.fs).ok_or_else(unreadable)?;
-    if stats.feature_level < LEVEL_0_6 {
-        let why = "users and groups are not counted yet; run `cairn admin finalize-upgrade`";
-        return Err(ApiResponse::refusal(501, why));
-    }
-
     let Selection { mut owners, all_over, is_counting } =
         if cred.uid == 0 { of_cluster(member)? } else { of_user(member, cred)? };
     owners.shared_sort_by_key(|usage| (usage.over().is_none(), Reverse(usage.bytes), usage.owner));

@@ -18,7 +18,7 @@ pub(super) enum SlowMotion {
 }
 
 impl SlowMotion {
-    /// Returns the position in a sample; `None` if it is a refusal, or from a leader of 0.5.0 or earlier.
+    /// Returns the position in a sample; `None` if it is a refusal.
     pub(super) fn of(sample: &str) -> Option<SlowMotion> {
         let sample: Value = serde_json::from_str(sample).ok()?;
         Some(SlowMotion::at(sample.get("repair_limit")?.as_u64()))

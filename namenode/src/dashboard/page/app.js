@@ -53,7 +53,7 @@ function draw({ here, sample }) {
 
   // From here on, each node has the summary's `name` and `state`.
   const { status } = sample;
-  const words = summary.of(status);
+  const words = status.summary;
   for (const role of ["datanodes", "namenodes"]) status[role].forEach((node, index) => Object.assign(node, words[role][index]));
   for (const node of status.namenodes) node.name = control.processAt(node.address)?.name ?? node.name;
 

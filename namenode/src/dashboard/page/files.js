@@ -138,7 +138,6 @@ async function list(after) {
         set("listing-note", rows.childElementCount === 0 ? "Nothing is in here yet." : `${answer.end ? "" : "the first "}${counted(rows.childElementCount, "entry", "entries")}`);
         return;
       }
-      if (answer.examined === undefined) throw new Error("the leader is of an earlier version, which sorts by name only");
       const before = first;
       first = [...first, ...answer.entries.map((entry, index) => ({ ...entry, place: examined + index }))].sort(order).slice(0, SORTED);
       if (first.some((entry, index) => entry !== before[index])) rows.replaceChildren(...first.map(row));

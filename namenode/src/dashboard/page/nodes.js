@@ -139,15 +139,15 @@ function drawDisks() {
   set("disks-total", `${counted(all.length, "disk")}${failed > 0 ? `, ${number(failed)} failed` : ""}`);
 }
 
-/** A single class would only repeat the totals. A leader of 0.3.0 or earlier reports none. */
-function drawClasses({ classes: all = [], repair }) {
+/** A single class would only repeat the totals. */
+function drawClasses({ classes: all, repair }) {
   hasSeveralClasses = all.length > 1;
   at("classes").hidden = !hasSeveralClasses;
   classes.update(all);
   set("classes-total", repair?.off_class > 0 ? `${counted(repair.off_class, "chunk")} to check or move` : "");
 }
 
-/** "version 0.2.0", or how many nodes have each one. */
+/** "version 0.7.0", or how many nodes have each one. */
 function versions(all) {
   const counts = new Map();
   all.forEach((node) => node.version && counts.set(node.version, (counts.get(node.version) ?? 0) + 1));
@@ -163,7 +163,7 @@ export function update({ status, last_log: lastLog }, rates) {
   datanodes.update([...nodes].sort((one, other) => trouble(other) - trouble(one)));
   drawClasses(status);
   drawDisks();
-  const level = status.feature_level === undefined ? "" : `; feature level ${status.feature_level}${status.finalize_due ? ", the upgrade can be finalized" : ""}`;
+  const level = `; feature level ${status.feature_level}${status.finalize_due ? ", the upgrade can be finalized" : ""}`;
   set("namenodes-total", `term ${number(status.term)}${versions(status.namenodes)}${level}`);
   namenodes.update(status.namenodes.map((node) => ({ ...node, behind: Math.max(lastLog - node.matched, 0) })));
 }

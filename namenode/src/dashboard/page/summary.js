@@ -17,28 +17,9 @@ let mostBytesLeft = 0;
 /** The one state that no server can report. */
 export function disconnected() {
   const advice = control.isLocalCluster()
-    ? { remedy: "Run `cairn cluster up`, and open the new address that it prints. If the cluster runs, this command prints its address:", command: "cairn cluster status" }
-    : { remedy: "Open the dashboard of another namenode, or run `cairn dashboard` again.", command: "cairn status" };
-  return { health: "unreachable", reasons: [{ text: "the server of this page does not answer", ...advice }] };
-}
-
-/** The summary of a status. A leader of 0.3.0 or earlier sends only its parts. */
-export function of(status) {
-  return status.summary ?? {
-    health: status.health,
-    reasons: status.reasons.map((text, index) => ({ text, code: status.codes?.[index], command: "cairn doctor" })),
-    datanodes: status.datanodes.map((node) => ({ name: node.host || node.address, state: node.liveness })),
-    namenodes: status.namenodes.map((node) => ({
-      name: node.address, role: node.leader ? "leader" : node.voter ? "follower" : "learner", state: node.leader || node.reachable ? "up" : "unreachable",
-    })),
-  };
-}
-
-/** The warnings of a summary. A leader of 0.4.0 or earlier does not group its reasons. */
-function warningsOf(summary) {
-  return summary.warnings ?? summary.reasons.map((reason) => ({
-    ...reason, title: reason.text, commands: [reason.command], reasons: [{ code: reason.code, lines: [reason.text] }],
-  }));
+    ? { remedy: "Run `cairn cluster up`, and open the new address that it prints. If the cluster runs, this command prints its address:", commands: ["cairn cluster status"] }
+    : { remedy: "Open the dashboard of another namenode, or run `cairn dashboard` again.", commands: ["cairn status"] };
+  return { health: "unreachable", warnings: [{ title: "the server of this page does not answer", reasons: [], ...advice }] };
 }
 
 /** The cause of a warning or one of its effects, with the files that it is about. */
@@ -119,7 +100,6 @@ function drawWarnings(all) {
 function drawRepair(repair, countdown) {
   const text = countdown && repair.state === "idle" ? "" : repair?.text ?? "–";
   // The headline stays "degraded" while a datanode is dead, so this line has to show the success.
-  // A leader of 0.5.0 or earlier tells it only in the text.
   const completed = countdown ? null : repair?.completed;
   fill(at("repair"), ...withCode(completed ? `complete: ${completed}` : text));
   at("repair").classList.toggle("complete", Boolean(completed));
@@ -139,10 +119,10 @@ export function update(summary, all, countdown) {
   at("main").dataset.health = summary.health;
   document.title = summary.health === "healthy" ? "Cairn" : `Cairn: ${summary.health}`;
   set("health", summary.health);
-  set("reasons", warningsOf(summary).map((warning) => control.withNames(warning.title)).join(" · "));
+  set("reasons", summary.warnings.map((warning) => control.withNames(warning.title)).join(" · "));
   set("space", summary.space?.text ?? "");
   set("risk", summary.risk ?? "");
-  drawWarnings(warningsOf(summary));
+  drawWarnings(summary.warnings);
   drawRepair(summary.repair, countdown);
 }
 

@@ -30,7 +30,7 @@ const clients = new Table("clients", {
   identity: (client) => `${client.connected_ms} ${client.client}`, rows: 5, empty: "No client is connected.",
   columns: [{
     title: "Client", key: (client) => client.client,
-    cell: (client) => named(client.client || "of an earlier version", client.users.length > 0 && `for ${client.users.join(", ")}`, client.session && `session ${client.session}`),
+    cell: (client) => named(client.client || "unnamed", client.users.length > 0 && `for ${client.users.join(", ")}`, client.session && `session ${client.session}`),
   }, ...RATES],
 });
 
