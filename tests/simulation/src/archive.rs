@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_engine::{Cluster, ErrorCode, Result, fs};
 use cairn_host::Env;
-use cairn_proto::limits::LEVEL_0_2;
 
 use crate::check::{self, Setup};
 use crate::client::{CODING, at, config, root};
@@ -37,10 +36,6 @@ pub struct Archive {
 pub async fn make(seed: u64, namenodes: Vec<String>, env: Env, history: Arc<History>) {
     let mut random = Random::new(seed, "archive");
     tokio::time::sleep(random.millis(0, 4_000)).await;
-    // An earlier level holds no chunks for a backup.
-    while !history.has_level(LEVEL_0_2) {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-    }
     for attempt in 0.. {
         let made = async {
             let cluster = Cluster::connect(config("archive", &namenodes, env.clone())).await?;

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use cairn_engine::{Cluster, Error, ErrorCode, File, Result, fs};
 use cairn_host::Env;
 use cairn_proto::ROOT_INODE;
-use cairn_proto::limits::DELEGATED_TREES;
 
 use crate::client::{at, config, root, snapshots};
 use crate::delegated_directory::{DirectoryRecord, Entries, Entry};
@@ -330,7 +329,7 @@ impl DelegationWorkload {
         self.record(history, |record| record.note_rewrite(file.attr().size, size));
         self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::File(0)));
         self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::File(size)));
-        if rewrite_at_once(&self.cluster, history, &file, content(size)).await? {
+        if rewrite_at_once(&self.cluster, &file, content(size)).await? {
             self.record(history, |record| record.hidden.insert(record.states.len() - 2));
         }
         event!("{} truncated {name}", self.name);
@@ -399,19 +398,12 @@ fn content(size: u64) -> Bytes {
 
 /// Truncates a file and writes its new content. Returns whether both have to be committed together: the file was
 /// delegated, and there was no time between them for a recall or a snapshot.
-pub async fn rewrite_at_once(
-    cluster: &Cluster,
-    history: &History,
-    file: &File,
-    content: Bytes,
-) -> Result<bool> {
+pub async fn rewrite_at_once(cluster: &Cluster, file: &File, content: Bytes) -> Result<bool> {
     let was_delegated = cluster.is_own(file.inode());
     file.truncate(0).await?;
     let truncated_at = now();
     file.write_at(0, content).await?;
-    // A client may learn of an upgrade late.
-    let is_supported = history.initial_level >= DELEGATED_TREES;
-    Ok(is_supported && was_delegated && cluster.is_own(file.inode()) && now() == truncated_at)
+    Ok(was_delegated && cluster.is_own(file.inode()) && now() == truncated_at)
 }
 
 /// Returns whether `source` may be renamed to the name of `existing`.

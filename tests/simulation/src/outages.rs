@@ -105,7 +105,7 @@ impl Clients {
         let rewritten = create_synced(&holder, directory, "rewritten", OLD).await?;
         let pause = self.holder.run_last_operations(history, random).await?;
         log.append(UNSYNCED.into()).await?;
-        let is_atomic = rewrite_at_once(&holder, history, &rewritten, NEW.into()).await?;
+        let is_atomic = rewrite_at_once(&holder, &rewritten, NEW.into()).await?;
         tokio::time::sleep(pause).await;
 
         event!("outage {name} begins");

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_4};
+use cairn_proto::limits::{FEATURE_LEVEL, MIN_FEATURE_LEVEL};
 use cairn_proto::storage_class::StorageClass;
 
 use crate::nodes::datanode::DiskClasses;
 use crate::random::Random;
-use crate::upgrade::RELEASED_LEVELS;
 
 /// Chunk size in a [scenario](crate::scenarios), in bytes.
 pub const SCRIPTED_CHUNK_BYTES: u64 = 64 << 10;
-/// One in so many seeds begins at the feature level of a release.
+/// One in so many seeds begins at the feature level of the last release.
 const UPGRADE_EVERY: u64 = 5;
 /// The first seed with [`Fault::ENVIRONMENT`] or storage classes. The plans of those before it are known to find the
 /// planted bugs.
@@ -172,8 +171,6 @@ pub struct Plan {
     /// The datanode (from 0) whose disk may be damaged or lost. Replication could not make up for a second
     /// one.
     pub faulty_datanode: u64,
-    /// One in so many connections to a datanode is served as by an earlier version.
-    pub old_every: u64,
     /// The feature level with which the cluster is formed. One below this version's leads to an [upgrade](crate::upgrade).
     pub initial_level: u32,
     /// The racks of the first datanodes. The others share one.
@@ -195,7 +192,6 @@ impl Plan {
             log_retain_entries: 400,
             audit_interval: 1,
             namenode_latency_ms: 0,
-            old_every: u64::MAX,
             initial_level: FEATURE_LEVEL,
             classes: Vec::new(),
             ..Plan::of(seed)
@@ -222,17 +218,12 @@ impl Plan {
         let mut end_random = Random::new(seed, "end");
         let disaster = *end_random.pick(&[Disaster::AllLost, Disaster::AllLost, Disaster::OneSurvives]);
         let publishes = Random::new(seed, "publishes").chance(40);
-        // In turn and not by chance, so that the few seeds of the gate have each level.
-        let released_level = RELEASED_LEVELS[(seed / UPGRADE_EVERY) as usize % RELEASED_LEVELS.len()];
+        // In turn and not by chance, so that the few seeds of the gate have both levels.
         let is_upgraded = seed % UPGRADE_EVERY == UPGRADE_EVERY - 1;
         if seed >= FIRST_ENVIRONMENT_SEED {
             let mut site_random = Random::new(seed, "environment");
             faults.extend(Fault::ENVIRONMENT.into_iter().filter(|_| site_random.chance(percent)));
-            // Below feature level 12, a step stops the log's time.
-            let has_log_time = !is_upgraded || released_level >= LEVEL_0_4;
-            faults.retain(|fault| has_log_time || *fault != Fault::ClockStep);
         }
-        // None of these seeds has an upgrade, before which classes may be refused.
         let has_classes = seed >= FIRST_ENVIRONMENT_SEED && seed % UPGRADE_EVERY == 2;
         if has_classes {
             faults.push(Fault::Relabel);
@@ -251,9 +242,7 @@ impl Plan {
             transfers_leadership: !has_late_answers && leader_random.chance(50),
             has_outages: Random::new(seed, "has outages").chance(50),
             publishes,
-            // A chain with an earlier version has no tail.
-            old_every: if publishes { 25 } else { 5 },
-            initial_level: if is_upgraded { released_level } else { FEATURE_LEVEL },
+            initial_level: if is_upgraded { MIN_FEATURE_LEVEL } else { FEATURE_LEVEL },
             silent_datanodes: *end_random.pick(&[0, 1, 1, 2]),
             disaster: end_random.chance(25).then_some(disaster),
             audit_interval: if end_random.chance(10) { 1 } else { 32 },

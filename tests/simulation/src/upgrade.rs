@@ -1,4 +1,4 @@
-//! A cluster that is formed at the feature level of an earlier release, and finalized while its clients work.
+//! A cluster that is formed at the feature level of the last release, and finalized while its clients work.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,9 +11,6 @@ use cairn_proto::limits::FEATURE_LEVEL;
 
 use crate::event;
 use crate::history::History;
-
-/// The feature levels of the releases (`docs/upgrading.md`).
-pub const RELEASED_LEVELS: [u32; 6] = [0, 9, 10, 11, 12, 13];
 
 /// Finalizes the upgrade as an administrator would: after `delay`, and again until all namenodes take part.
 pub async fn run(delay: Duration, config: Config, history: Arc<History>) {

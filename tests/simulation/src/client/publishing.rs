@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_engine::{Cluster, ErrorCode, File, Result, fs};
-use cairn_proto::limits::WRITER_LOCKS;
 
 use super::turns::take_lock;
 use super::{Client, OpResult, Setup, at, config, directory, result_code, root, snapshots};
@@ -27,9 +26,6 @@ pub async fn run(setup: &Setup) {
     let (mut random, mut connection) = (Random::new(setup.seed, &name), None);
     while setup.publishes && setup.incarnation.0 <= WRITERS && !history.stopping() {
         tokio::time::sleep(random.millis(0, 800)).await;
-        if !history.has_level(WRITER_LOCKS) {
-            continue;
-        }
         if connection.is_none() {
             connection = Cluster::connect(config(&name, &setup.namenodes, setup.env.clone())).await.ok();
         }

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use cairn_engine::{Cluster, ErrorCode, File, Locked, Result, fs};
-use cairn_proto::limits::WRITER_LOCKS;
 
 use super::{Client, OpResult, at, root};
 
@@ -20,9 +19,6 @@ pub(super) struct Turn {
 impl Client {
     /// Writes a record at the end of the file, under a lock that this client has, or takes from whoever has it.
     pub(super) async fn write_in_turn(&mut self) {
-        if !self.history.has_level(WRITER_LOCKS) {
-            return;
-        }
         let turn = match self.turn.take() {
             Some(turn) => turn,
             None => {

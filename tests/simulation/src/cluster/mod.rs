@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use cairn_host::Env;
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
+use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_simulated_disk::SimulatedDisk;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -330,8 +330,7 @@ impl Cluster {
             let reason = match (role, mount) {
                 (Role::Namenode, Some(disk)) => {
                     let mut config = namenode::config(&address, &peers, disk, env, &plan);
-                    // Below that level, a chunk has the coding of its last file, and an upgrade does not change that.
-                    config.observer = (plan.initial_level >= LEVEL_0_2).then_some(observer);
+                    config.observer = Some(observer);
                     namenode::run(config, stop)
                         .await
                         .map_or_else(|error| error.to_string(), |()| "stopped".into())
@@ -349,7 +348,6 @@ impl Cluster {
                         network,
                         check_after,
                         slow_ms,
-                        old_every: plan.old_every,
                     };
                     datanode::run(setup, stop)
                         .await

@@ -48,7 +48,7 @@ pub struct Setup {
     pub namenodes: Vec<String>,
     /// Its disk.
     pub disk: SharedDisk,
-    /// The classes of its directories. Without any, it reports none, as version 0.3.0.
+    /// The classes of its directories. Without any, it reports none.
     pub classes: DiskClasses,
     /// Its network.
     pub network: Arc<dyn Network>,
@@ -56,8 +56,6 @@ pub struct Setup {
     pub check_after: Duration,
     /// Current delay of the disk, in milliseconds.
     pub slow_ms: Arc<AtomicU64>,
-    /// One in so many connections is served as by a datanode of an earlier version.
-    pub old_every: u64,
 }
 
 /// Runs the datanode until `stop` is set or the datanode fails.
@@ -77,7 +75,7 @@ pub async fn run(setup: Setup, mut stop: watch::Receiver<bool>) -> Result<()> {
         let mut number = 0;
         while let Ok((stream, _)) = std::future::poll_fn(|cx| listener.poll_accept(cx)).await {
             number += 1;
-            server::serve(platform::accepted(stream, number % setup.old_every == 0), number, &accepting);
+            server::serve(platform::accepted(stream), number, &accepting);
         }
     });
     let copier = Arc::new(OnFibers(NetworkCopier(shared.settings.clone())));

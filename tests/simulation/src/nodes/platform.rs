@@ -14,8 +14,7 @@ use cairn_datanode::platform::Platform;
 use cairn_datanode::socket::{Direction, Socket, Transport};
 use cairn_host::net::{Network, Stream};
 use cairn_host::tls::peer::PeerIdentity;
-use cairn_proto::data::{ChainOpened, Response, response};
-use cairn_proto::{ErrorCode, Result, frame};
+use cairn_proto::{ErrorCode, Result};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -77,16 +76,15 @@ impl Platform for SimulatedPlatform {
     }
 }
 
-/// Wraps a connection that a datanode has accepted. `is_old`: on a chain, the datanode promises neither heartbeats nor commit
-/// records, like one of an earlier version.
-pub fn accepted(stream: Stream, is_old: bool) -> Socket {
-    Socket::new(Connection::new(stream, End::Accepted { is_old }, ACCEPTED_TICK))
+/// Wraps a connection that a datanode has accepted.
+pub fn accepted(stream: Stream) -> Socket {
+    Socket::new(Connection::new(stream, End::Accepted, ACCEPTED_TICK))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Dialled,
-    Accepted { is_old: bool },
+    Accepted,
 }
 
 /// A simulated connection whose calls block a fiber.
@@ -125,16 +123,6 @@ impl Connection {
         }
         Ok(())
     }
-}
-
-fn encode(opened: ChainOpened) -> bytes::Bytes {
-    frame::encode_head(&Response { kind: Some(response::Kind::Opened(opened)) }, 0).unwrap_or_default()
-}
-
-/// Whether a frame opens a chain with the promises of this version.
-fn opens_chain(head: &[u8]) -> bool {
-    let response = head.get(frame::PREFIX_BYTES..).and_then(|header| frame::decode_header(header).ok());
-    matches!(response, Some(Response { kind: Some(response::Kind::Opened(opened)) }) if opened.tails && encode(opened) == head)
 }
 
 impl Transport for Connection {
@@ -209,10 +197,7 @@ impl Transport for Connection {
     }
 
     fn write(&self, head: &[u8], payload: &[u8], limit: Duration) -> io::Result<()> {
-        let frame = match self.end == (End::Accepted { is_old: true }) && opens_chain(head) {
-            true => encode(ChainOpened::default()).to_vec(),
-            false => [head, payload].concat(),
-        };
+        let frame = [head, payload].concat();
         block_on(async {
             tokio::select! {
                 biased;

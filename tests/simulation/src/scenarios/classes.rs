@@ -22,8 +22,8 @@ const SSD: StorageClass = StorageClass::SSD;
 const HDD: StorageClass = StorageClass::HDD;
 const NONE: StorageClass = StorageClass::NONE;
 
-/// Of three replicas that change their class, two stay on their datanodes and one is copied. The last datanode stands for
-/// one of version 0.3.0.
+/// Of three replicas that change their class, two stay on their datanodes and one is copied. The last datanode has no
+/// classes.
 const CLASSES: [DiskClasses; 5] = [[SSD, HDD], [SSD, HDD], [SSD, SSD], [HDD, HDD], [NONE, NONE]];
 /// Indexes into [`CLASSES`].
 const MIXED: usize = 0;
