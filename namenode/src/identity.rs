@@ -8,7 +8,8 @@ use std::io;
 use std::path::Path;
 
 use cairn_host::disk::{self, Disk};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
+use cairn_metadata::levels::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, LEVEL_0_5};
+use cairn_proto::limits::LEVEL_0_6;
 use cairn_proto::{Error, ErrorCode, checksummed_json};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ use crate::fatal::REMEDY;
 /// Name of the file in a namenode's directory.
 pub const NAME: &str = "identity.json";
 /// Highest format version of the whole directory; `docs/internals/formats/store.md` says what each version added.
-const VERSION: u32 = 11;
+const VERSION: u32 = 12;
 
 /// Returns the format version of a directory whose cluster has this feature level: that of the earliest release that
 /// supports the level. So a release opens the directory until the upgrade from it is finalized, and not afterwards.
@@ -29,6 +30,7 @@ fn version_for(feature_level: u32) -> u32 {
         LEVEL_0_3 => 8,
         LEVEL_0_4 => 9,
         LEVEL_0_5 => 10,
+        LEVEL_0_6 => 11,
         _ => VERSION,
     }
 }
@@ -163,11 +165,11 @@ mod tests {
     fn the_format_version_follows_the_feature_level_and_never_falls() {
         let dir = tempfile::tempdir().unwrap();
         Identity::new(3, "c", Phase::Active).save(&RealDisk, dir.path()).unwrap();
-        let versions = [0, 1, 9, 0, 10, 9, 11, 10, 12, 11, 13, 12, 14, 13].map(|level| {
+        let versions = [0, 1, 9, 0, 10, 9, 11, 10, 12, 11, 13, 12, 14, 13, 15, 14].map(|level| {
             Identity::require_level(&RealDisk, dir.path(), level).unwrap();
             Identity::load(&RealDisk, dir.path()).unwrap().unwrap().version
         });
-        assert_eq!(versions, [5, 6, 6, 6, 7, 7, 8, 8, 9, 9, 10, 10, 11, 11]);
+        assert_eq!(versions, [5, 6, 6, 6, 7, 7, 8, 8, 9, 9, 10, 10, 11, 11, 12, 12]);
     }
 
     #[test]

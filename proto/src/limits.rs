@@ -103,60 +103,16 @@ pub const MAX_OPEN_FILES: usize = 1 << 20;
 /// As the group of a new inode: that of its directory. POSIX has no group with this number. Not for delegated operations.
 pub const DIRECTORY_GID: u32 = u32::MAX;
 
-/// Level of the commands that a namenode supports beyond those of the first release. A client sends such a
-/// command only if the cluster has that level. Each release has one level, which all its additions share;
-/// `docs/upgrading.md` has the table.
-pub const FEATURE_LEVEL: u32 = LEVEL_0_6;
+/// Level of the commands that this program supports. A client sends a command only if the cluster has its level. Each
+/// release has one level, which all its additions share; `docs/upgrading.md` has the table.
+pub const FEATURE_LEVEL: u32 = LEVEL_0_7;
+/// The lowest level that is served: that of the last release. A leader raises a lower one before it serves, so only the
+/// state machine, which replays stored logs, knows the levels below.
+pub const MIN_FEATURE_LEVEL: u32 = LEVEL_0_6;
+/// Feature level of version 0.7.0.
+pub const LEVEL_0_7: u32 = 15;
 /// Feature level of version 0.6.0.
 pub const LEVEL_0_6: u32 = 14;
-/// Feature level of version 0.5.0.
-pub const LEVEL_0_5: u32 = 13;
-/// Feature level of version 0.4.0.
-pub const LEVEL_0_4: u32 = 12;
-/// Feature level of version 0.3.0.
-pub const LEVEL_0_3: u32 = 11;
-/// Feature level of version 0.2.0.
-pub const LEVEL_0_2: u32 = 10;
-
-// Before version 0.2.0, additions had levels of their own, and a cluster may be at any of them.
-
-/// Feature level from which on extended attributes can be changed by delegated operations; see
-/// [`FEATURE_LEVEL`].
-pub const XATTR_OPS: u32 = 1;
-/// Feature level from which on a file without names is kept until the leader has it deleted, because clients
-/// may have it open by the query `OpenFile`; see [`FEATURE_LEVEL`].
-pub const OPEN_BY_QUERY: u32 = 2;
-/// Feature level from which on existing directories can be delegated; see [`FEATURE_LEVEL`].
-pub const DELEGATED_TREES: u32 = 3;
-/// Feature level from which on a file can have a block size for HDFS's clients; see [`FEATURE_LEVEL`].
-pub const BLOCK_SIZES: u32 = 4;
-/// Feature level from which on a new file can begin with a lock, a commit can depend on one, and a lock can pass to
-/// another session; see [`FEATURE_LEVEL`].
-pub const WRITER_LOCKS: u32 = 5;
-/// Feature level from which on a command can have a client's own number, by which it is known in another session; see
-/// [`FEATURE_LEVEL`].
-pub const REPEATED_CALLS: u32 = 5;
-/// Feature level from which on snapshots can be renamed; see [`FEATURE_LEVEL`].
-pub const SNAPSHOT_RENAMES: u32 = 5;
-/// Feature level from which on events are recorded; see [`FEATURE_LEVEL`].
-pub const EVENTS: u32 = 6;
-/// Feature level from which on a running cluster has settings; see [`FEATURE_LEVEL`].
-pub const SETTINGS: u32 = 6;
-/// Feature level from which on a chunk of several files loses replicas that none of them wants any more; see
-/// [`FEATURE_LEVEL`].
-pub const SHARED_CHUNKS: u32 = 6;
-/// Feature level from which on a commit counts once its record is on the disks of a write chain; see [`FEATURE_LEVEL`].
-pub const COMMIT_RECORDS: u32 = 7;
-/// Feature level from which on files can be erasure-coded, and directories have a policy for what is created in them; see
-/// [`FEATURE_LEVEL`].
-pub const CODINGS: u32 = 7;
-/// Feature level from which on mutations can be applied together, and queries return extended attributes with others; see
-/// [`FEATURE_LEVEL`].
-pub const TRANSACTIONS: u32 = 8;
-/// Feature level from which on a create can replace a file; see [`FEATURE_LEVEL`].
-pub const REPLACING_CREATES: u32 = 9;
-/// Feature level from which on a move to the trash can refuse a directory; see [`FEATURE_LEVEL`].
-pub const FILE_DISCARDS: u32 = 9;
 
 /// Maximum size of a commit record's operation, in bytes.
 pub const MAX_COMMIT_RECORD: usize = 1024;
