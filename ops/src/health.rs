@@ -264,13 +264,6 @@ fn unmet_policies(status: &fs::ClusterStatus, usable: u64) -> Vec<String> {
         let (chunks, parts) = (counted(stripes.lack_datanodes, "chunk"), stripes.most_parts);
         unmet.push(format!("erasure coding of {chunks} needs {parts} datanodes, not {usable}"));
     }
-    let older = status.datanodes.iter().filter(|node| node.lacks_coding);
-    let older: Vec<u32> = older.map(|node| node.node).collect();
-    if stripes.candidates > 0 && !older.is_empty() {
-        let chunks = counted(stripes.candidates, "chunk");
-        let older = names::datanodes(status, older);
-        unmet.push(format!("erasure coding of {chunks} waits for the upgrade of datanodes ({older})"));
-    }
     unmet
 }
 

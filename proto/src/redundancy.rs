@@ -53,9 +53,7 @@ fn judge<T>(chunk: &ChunkInfo, by: impl FnOnce(usize, &[u32], Option<OtherParts<
     let good = chunk.replicas.iter().filter(|replica| !replica.bad && replica.liveness() != Liveness::Dead);
     let holders: Vec<u32> = good.map(|replica| replica.node).collect();
     let others: Vec<Vec<u32>> = chunk.others.iter().map(|part| part.holders.clone()).collect();
-    // A leader of version 0.1.0 does not describe the other parts.
-    let coding = Coding::from_number(chunk.coding).filter(|_| !others.is_empty());
-    let stripe = coding.map(|coding| OtherParts { coding, holders: &others });
+    let stripe = Coding::from_number(chunk.coding).map(|coding| OtherParts { coding, holders: &others });
     by(chunk.replication as usize, &holders, stripe)
 }
 

@@ -10,6 +10,13 @@ pub fn is_s3_gateway(name: &str) -> bool {
     name.starts_with("cairn-s3@")
 }
 
+/// Returns the version that a command, mount or gateway has in its name. Library programs choose their names, and have none.
+pub fn version_of(name: &str) -> Option<&str> {
+    let mut words = name.strip_prefix("cairn-")?.split(' ');
+    let (_host, pid) = words.next()?.split_once('@')?.1.rsplit_once(':')?;
+    words.next().filter(|version| pid.parse::<u32>().is_ok() && crate::version::release(version).is_some())
+}
+
 /// Whether the name has a word `exclusive=KEY`.
 pub fn is_exclusive(name: &str) -> bool {
     exclusion_of(name).is_some()
@@ -31,6 +38,14 @@ fn exclusion_of(name: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_names_of_our_own_programs_have_a_version() {
+        assert_eq!(version_of("cairn-mount@a:1 0.5.0 /mnt"), Some("0.5.0"));
+        for name in ["client:1", "backup@a:1 0.1.0", "cairn-backup@a:b 0.1.0", "cairn-mount@a:1 /mnt/0.1"] {
+            assert_eq!(version_of(name), None, "{name}");
+        }
+    }
 
     #[test]
     fn a_directory_name_is_not_an_exclusion() {

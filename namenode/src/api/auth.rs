@@ -99,7 +99,7 @@ fn is_administrative(kind: &call::Kind) -> bool {
 }
 
 /// Rejects an administrative request of a user who may not administer the cluster. Where TLS is on, the certificate has
-/// decided that; a client of an earlier version does not name its user.
+/// decided that; a namenode that joins names no user.
 pub fn check_administrator(caller: &PeerIdentity, uid: Option<u32>) -> Result<(), Error> {
     match (caller, uid) {
         (PeerIdentity::Unchecked, Some(uid)) if !is_administrator(caller, uid) => {
@@ -304,10 +304,7 @@ mod tests {
             [0, own + 8, own + 7]
         );
         assert!(check_administrator(&PeerIdentity::Unchecked, Some(own)).is_ok());
-        assert!(
-            check_administrator(&PeerIdentity::Unchecked, None).is_ok(),
-            "a client of an earlier version"
-        );
+        assert!(check_administrator(&PeerIdentity::Unchecked, None).is_ok(), "a namenode that joins");
         assert!(check_administrator(&PeerIdentity::Unchecked, Some(own + 7)).is_err());
     }
 

@@ -25,9 +25,9 @@ use crate::api::reply_queue::{Disconnected, Outgoing, Replies, reject_all, reser
 use crate::api::reply_sender::send_replies;
 use crate::api::{rights, self_service, validate};
 use crate::leader::capabilities::Readable;
+use crate::leader::client_version::ClientVersion;
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::inode_leases::renewals::Rights;
-use crate::leader::old_clients;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::revocation;
 use crate::leader::sessions::Renewal;
@@ -52,8 +52,7 @@ pub async fn serve(
         certified: caller.clone(),
         caller,
         reports_open_files: false,
-        reports_uncommitted: false,
-        undelegated_in: None,
+        version: None,
         reported: None,
         leases: None,
         description: String::new(),
@@ -101,12 +100,10 @@ struct CallerContext {
     caller: PeerIdentity,
     /// Owner of the caller's sessions.
     owner: String,
-    /// The client reports its open files; one of an earlier version does not.
+    /// The client has reported its open files on this stream, maybe in a batch that was refused.
     reports_open_files: bool,
-    /// The same for the chunks that it has yet to commit.
-    reports_uncommitted: bool,
-    /// For an old client, the leader's era in which it has opened its session or had its delegations recalled.
-    undelegated_in: Option<u64>,
+    /// `None` before the first batch.
+    version: Option<ClientVersion>,
     /// Session that has reported its open files on this stream, and the leader's era at that time.
     reported: Option<(u64, u64)>,
     /// The stream as one that gets invalidations of leases.
@@ -215,7 +212,7 @@ async fn handle_batch(
 ) -> Result<bool, Disconnected> {
     // Also if the batch is refused: the next one may not be.
     context.reports_open_files |= batch.open_files.is_some();
-    context.reports_uncommitted |= batch.reports_uncommitted;
+    context.version.get_or_insert_with(|| ClientVersion::of(&batch));
     if context.meter.is_none() && !batch.client.is_empty() {
         context.description = std::mem::take(&mut batch.client);
     }
@@ -244,12 +241,6 @@ async fn handle_batch(
     };
     if !expired && batch.session != 0 {
         context.record_open_files(&member.open_files, batch.session, batch.open_files.as_ref())?;
-        if !context.reports_uncommitted {
-            let era = Some(member.open_files.era());
-            if std::mem::replace(&mut context.undelegated_in, era) != era {
-                old_clients::recall_delegations(&member, &node_state.recalls, batch.session);
-            }
-        }
         if !batch.uncommitted.is_empty() {
             member.replication.keep_uncommitted(batch.session, &batch.uncommitted);
         }
@@ -321,9 +312,6 @@ async fn handle_batch(
                 }
                 let op = write.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
                 match op {
-                    Some(mutation::Op::OpenSession(_)) if batch.session == 0 => {
-                        context.undelegated_in = Some(member.open_files.era());
-                    }
                     Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
                     Some(mutation::Op::SetUserLimit(change)) => change.uid = uid,
                     Some(mutation::Op::SetOwnerQuota(change)) => change.uid = uid,
@@ -336,12 +324,12 @@ async fn handle_batch(
                 let recalls = &node_state.recalls;
                 let checked =
                     validate::command(batch.session, &context.owner, cred, write).and_then(|mut command| {
+                        let op = command.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
+                        if let Some((version, op)) = context.version.as_mut().zip(op) {
+                            version.restrict(op)?;
+                        }
                         check_reach(&member, confinement.as_ref(), &command)?;
                         revocation::make_way_for(&member, confinement.as_ref(), &command)?;
-                        let op = command.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
-                        if let Some(op) = op.filter(|_| !context.reports_uncommitted) {
-                            old_clients::withhold_delegation(op)?;
-                        }
                         Ok(Command { is_one_user, ..command })
                     });
                 match checked {

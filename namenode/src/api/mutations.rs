@@ -5,10 +5,9 @@ use std::sync::Arc;
 use cairn_host::trace::RequestId;
 use cairn_metadata::removed_files::Shortage;
 use cairn_metadata::store::Store;
-use cairn_metadata::{Confinement, portion_recalls, records, require_level};
+use cairn_metadata::{Confinement, portion_recalls};
 use cairn_proto::control::reply;
 use cairn_proto::fs::{self, Command, Outcome, mutation, outcome};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{DelegationConflict, Error, ErrorCode, safe_mode};
 
 use crate::api::audit::AuditEntry;
@@ -49,9 +48,6 @@ pub async fn change(
     };
     if command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(is_rejected) {
         return slot.reject(id, safe_mode::error());
-    }
-    if let Err(error) = check_level(member, &command) {
-        return slot.reject(id, error);
     }
     if let Some(mutation) = &command.mutation
         && let Err(error) = policies::check(member, mutation)
@@ -122,25 +118,6 @@ pub fn check_reach(
     match answer.result {
         Some(fs::answer::Result::Error(error)) if error.code == ErrorCode::PermissionDenied as u32 => {
             Err(error.into())
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Keeps a mutation out of the log while a namenode may not know it, and so would record another outcome.
-fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
-    match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
-        Some(mutation::Op::OpenSession(open)) if !open.subdir.is_empty() => {
-            require_level(&member.view(records::meta)?.unwrap_or_default(), LEVEL_0_2)
-        }
-        Some(mutation::Op::ReserveQuota(_)) => {
-            require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_3)
-        }
-        Some(mutation::Op::SetOwnerQuota(_)) => {
-            require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_6)
-        }
-        Some(mutation::Op::RestoreRemoved(_) | mutation::Op::PurgeRemoved(_)) => {
-            require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_4)
         }
         _ => Ok(()),
     }
@@ -231,7 +208,9 @@ async fn propose(
             {
                 // A store that fails stops the namenode at the next request.
                 let _ = store.read(&mut |view| {
-                    open_files.free_quota(view, &sessions, Shortage::Rejected(&error.detail)).map(drop)
+                    open_files
+                        .free_quota(view, &sessions, Shortage::Rejected(error.quota_directory))
+                        .map(drop)
                 });
             }
             if may_unlink {

@@ -2,9 +2,7 @@
 //!
 //! The policy of a new file is not compared with the cluster: its client may have acknowledged the file already.
 
-use cairn_metadata::{records, require_level};
 use cairn_proto::fs::{Mutation, Query, StatFs, Tiering, mutation, query};
-use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::policy::Policy;
 use cairn_proto::{Error, ErrorCode};
 
@@ -23,13 +21,8 @@ pub fn check(member: &Member, mutation: &Mutation) -> Result<(), Error> {
     match &mutation.op {
         Some(mutation::Op::Transaction(all)) => all.mutations.iter().try_for_each(|one| check(member, one)),
         Some(mutation::Op::SetReplication(request))
-            if request.tiering.unwrap_or_default() != Tiering::default() =>
+            if !request.is_copied && request.tiering.unwrap_or_default() != Tiering::default() =>
         {
-            // A namenode of an earlier version would apply the rest of the request.
-            require_level(&member.view(records::meta)?.unwrap_or_default(), LEVEL_0_4)?;
-            if request.is_copied {
-                return Ok(());
-            }
             let policy =
                 Policy::from_fields(request.replication, request.coding.unwrap_or(0), request.tiering);
             member.replication.check_policy(policy)

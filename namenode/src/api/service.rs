@@ -191,10 +191,9 @@ async fn check_joiner(network: &Arc<dyn Network>, member: &Member, address: &str
         Ok(Ok(reply)) => reply.into_inner(),
         _ => return Err(ErrorCode::Unavailable.because(format!("the leader does not reach {address}"))),
     };
-    if features::stored_level(&*member.store).is_some_and(|level| reply.feature_level < level) {
-        let detail = format!("the namenode at {address} is of an earlier version than this cluster");
-        return Err(ErrorCode::UnsupportedVersion.because(detail));
-    }
+    let level = features::stored_level(&*member.store).unwrap_or(0);
+    features::check_namenode(reply.feature_level, level)
+        .map_err(|why| ErrorCode::UnsupportedVersion.because(format!("namenode {address} refused: {why}")))?;
     if reply.blank {
         return Ok(());
     }

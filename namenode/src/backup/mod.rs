@@ -18,7 +18,6 @@ use cairn_metadata::records;
 use cairn_metadata::store::{Store, View};
 use cairn_proto::control::MetadataPart;
 use cairn_proto::fs::{RecordBackup, mutation, outcome};
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 use tonic::Status;
@@ -58,17 +57,15 @@ async fn prepare(
     // After the wait, which may outlast its client and must not make the next request fail.
     let turn = backups.begin()?;
     let view = member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))?;
-    if let Some(hold) = hold_of(&*view)? {
-        record(member, hold).await?;
-    }
+    record(member, hold_of(&*view)?).await?;
     Ok((turn, view))
 }
 
-/// Returns the command that holds the chunks of a backup of `view`; `None` if a namenode may not know it.
-fn hold_of(view: &dyn View) -> Result<Option<RecordBackup>, Error> {
+/// Returns the command that holds the chunks of a backup of `view`.
+fn hold_of(view: &dyn View) -> Result<RecordBackup, Error> {
     let meta = records::meta(view).map_err(|error| ErrorCode::Io.because(error.to_string()))?;
-    let meta = meta.filter(|meta| meta.feature_level >= LEVEL_0_2);
-    Ok(meta.map(|meta| RecordBackup { time_ns: meta.time_ns, next_chunk: meta.next_chunk, result: None }))
+    let meta = meta.unwrap_or_default();
+    Ok(RecordBackup { time_ns: meta.time_ns, next_chunk: meta.next_chunk, result: None })
 }
 
 /// Has the leader record a backup, whether or not that is this namenode.

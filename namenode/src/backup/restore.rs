@@ -15,7 +15,7 @@ use cairn_host::tls::files::REVOKED_COPY;
 use cairn_metadata::store::{Durability, Store, StoreError};
 use cairn_metadata::{records, restore, tail};
 use cairn_proto::fs::{Command, CommandBatch, ExpireSession, RaiseFeatureLevel, mutation};
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::MIN_FEATURE_LEVEL;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
@@ -254,8 +254,8 @@ fn adapt_store(
     above: u64,
     now_ns: i64,
 ) -> Result<(), StoreError> {
-    // A namenode of an earlier version would delete the replicas that the new group keeps.
-    apply(store, vec![own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_2 }))])?;
+    // Now, not at the takeover: no release that is refused may open the directory.
+    apply(store, vec![own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: MIN_FEATURE_LEVEL }))])?;
     let mut is_gone = false;
     while !is_gone {
         store.write(Durability::Durable, &mut |txn| restore::discard_index(txn).map(|all| is_gone = all))?;

@@ -138,7 +138,7 @@ pub async fn write_backups(member: Weak<Member>, files: BackupFiles) {
 /// Writes one backup. Returns why that has failed, or nothing; an error if no leader holds its chunks.
 async fn write_backup(member: &Member, files: &BackupFiles, keep: usize) -> Result<String, Error> {
     let view = member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))?;
-    let hold = super::hold_of(&*view)?.unwrap_or_default();
+    let hold = super::hold_of(&*view)?;
     let time_ns =
         cairn_metadata::time::date_at(&member.view(records::meta)?.unwrap_or_default(), hold.time_ns);
     super::record(member, hold).await?;

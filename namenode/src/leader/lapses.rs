@@ -28,9 +28,7 @@ pub enum Need {
 /// How much can be taken from a session without ending it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Divisibility {
-    /// Nothing: the cluster's upgrade is not finalized.
-    None,
-    /// What its client need not be told of: that is older than 0.5.0.
+    /// What its client need not be told of. A library program before 0.5.0 cannot be told, and is still served.
     Unnoticed,
     All,
 }
@@ -43,7 +41,6 @@ impl Need {
 
     fn ends(self, divisibility: Divisibility) -> bool {
         match divisibility {
-            Divisibility::None => true,
             Divisibility::Unnoticed => self == Need::End || self.is_noticed(),
             Divisibility::All => self == Need::End,
         }

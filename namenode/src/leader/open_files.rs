@@ -117,8 +117,7 @@ impl OpenFiles {
         self.lock().sessions.get(&session).map_or(0, |open| open.len() as u64)
     }
 
-    /// Records a batch of a session that exists. Without a report, the client is of an earlier version, which
-    /// has its open files recorded in the log.
+    /// Records a batch of a session that exists. Without a report, its open files are as they were.
     pub fn record(&self, session: u64, report: Option<&OpenFilesReport>) {
         let mut table = self.lock();
         let open = table.sessions.entry(session).or_default();
@@ -172,7 +171,7 @@ impl OpenFiles {
         &self,
         view: &dyn View,
         sessions: &Sessions,
-        shortage: Shortage<'_>,
+        shortage: Shortage,
     ) -> Result<bool, StoreError> {
         let charged = removed_files::charged_to(view, shortage)?;
         let closing =

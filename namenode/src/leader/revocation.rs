@@ -15,7 +15,6 @@ use cairn_metadata::{Confinement, claimed_room, overwriting_sessions, records};
 use cairn_proto::fs::{
     self, Answer, Command, Outcome, RevokeState, SessionWait, answer, file_outcome, mutation, outcome, query,
 };
-use cairn_proto::limits::LEVEL_0_5;
 use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode, session_name};
 use tokio::time::Instant;
@@ -38,26 +37,20 @@ pub(super) enum Progress {
 
 /// What the namenodes have of a silent session.
 struct Holdings {
-    is_mount: bool,
     divisibility: Divisibility,
     open_chunks: Vec<(u64, Chunk)>,
 }
 
 fn holdings(view: &dyn View, session: u64) -> Result<Holdings, StoreError> {
     let record = records::session(view, session)?.unwrap_or_default();
-    let divisibility = match records::meta(view)?.unwrap_or_default().feature_level {
-        ..LEVEL_0_5 => Divisibility::None,
-        _ if record.revocations.is_none() => Divisibility::Unnoticed,
-        _ => Divisibility::All,
-    };
+    let divisibility = if record.revocations.is_some() { Divisibility::All } else { Divisibility::Unnoticed };
 
     let mut open_chunks = Vec::new();
     for id in records::chunks_of_session(view, session)? {
         open_chunks.extend(records::chunk(view, id)?.map(|chunk| (id, chunk)));
     }
 
-    let is_mount = session_name::is_mount(&record.client) && rivals_of(view, &record.client)?.is_empty();
-    Ok(Holdings { is_mount, divisibility, open_chunks })
+    Ok(Holdings { divisibility, open_chunks })
 }
 
 fn read_holdings(store: &dyn Store, session: u64) -> Result<Holdings, StoreError> {
@@ -67,15 +60,14 @@ fn read_holdings(store: &dyn Store, session: u64) -> Result<Holdings, StoreError
 }
 
 /// Whether a silent session may be revocable.
-pub(super) fn may_outlast_lease(
-    store: &dyn Store,
-    replication: &ReplicationManager,
-    session: u64,
-) -> Result<bool, StoreError> {
-    let Holdings { is_mount, divisibility, open_chunks } = read_holdings(store, session)?;
-    let holds_up_repair = divisibility == Divisibility::None
-        && open_chunks.iter().any(|(_, chunk)| replication.needs_seal(chunk));
-    Ok(is_mount && !holds_up_repair)
+pub(super) fn may_outlast_lease(store: &dyn Store, session: u64) -> Result<bool, StoreError> {
+    let mut may = false;
+    store.read(&mut |view| {
+        let client = records::session(view, session)?.unwrap_or_default().client;
+        may = session_name::is_mount(&client) && rivals_of(view, &client)?.is_empty();
+        Ok(())
+    })?;
+    Ok(may)
 }
 
 /// Seals the chunks of a revocable session, and takes from it what others need. Fails only if the store does.
@@ -86,13 +78,10 @@ pub(super) async fn advance(
     replication: &ReplicationManager,
     session: u64,
 ) -> Result<Progress, Error> {
-    let Holdings { divisibility, open_chunks, .. } =
+    let Holdings { divisibility, open_chunks } =
         read_holdings(store, session).map_err(|error| ErrorCode::Io.because(error.to_string()))?;
     if let Some(need) = sessions.end_if_needed(session, divisibility) {
         tracing::warn!(session, ?need, "session revoked: its client is silent, and is in the way of another");
-        return Ok(Progress::Done);
-    }
-    if divisibility == Divisibility::None {
         return Ok(Progress::Done);
     }
 
@@ -242,15 +231,6 @@ pub fn make_way_for(
         mutation::Op::OpenSession(open) if has_lapsed() => {
             make_way(member, &member.view(|view| rivals_of(view, &open.client))?, Need::End)
         }
-        // From feature level 13 on, a clone passes a silent writer.
-        mutation::Op::CloneRange(clone)
-            if clone.refuses_rewrite
-                && has_lapsed()
-                && member.view(records::meta)?.unwrap_or_default().feature_level < LEVEL_0_5
-                && reaches(clone.source)? =>
-        {
-            make_way(member, &member.view(|view| overwriters_of(view, clone.source))?, Need::End)
-        }
         &mutation::Op::ReserveQuota(fs::ReserveQuota { quota, new_claim: Some(claim), .. }) => {
             make_room(quota, claim.inode, member.view(|view| claimed_room(view, &claim))?)
         }
@@ -262,7 +242,7 @@ pub fn make_way_for(
 }
 
 /// As [`make_way`], for room below a quota. A removed file has it until a moment after it is closed.
-fn make_way_for_bytes(member: &Member, shortage: Shortage<'_>) -> Result<(), Error> {
+fn make_way_for_bytes(member: &Member, shortage: Shortage) -> Result<(), Error> {
     match member.view(|view| member.open_files.free_quota(view, &member.sessions, shortage))? {
         true => {
             Err(ErrorCode::Delegated
@@ -284,13 +264,10 @@ pub fn make_way_for_lock(member: &Member, request: fs::GetLock, answer: &Answer)
 
 /// Whether only revocable sessions are overwriting a file. Copiers do not wait for those.
 pub fn is_overwrite_abandoned(member: &Member, view: &dyn View, inode: u64) -> Result<bool, StoreError> {
-    let overwriters = overwriters_of(view, inode)?;
+    let Some(inode) = records::inode(view, inode)? else { return Ok(false) };
+    let overwriters = overwriting_sessions(view, &inode)?;
     Ok(!overwriters.is_empty()
         && overwriters.into_iter().all(|session| member.sessions.is_revocable(session)))
-}
-
-fn overwriters_of(view: &dyn View, inode: u64) -> Result<Vec<u64>, StoreError> {
-    records::inode(view, inode)?.map_or(Ok(Vec::new()), |inode| overwriting_sessions(view, &inode))
 }
 
 /// Returns the error with which a quota has rejected a change, or a part of it.

@@ -2,9 +2,9 @@
 //!
 //! Every namenode applies the log by itself. If a member of an earlier version rejected a command that the
 //! others execute, its namespace would diverge unnoticed. So the level, which is stored in the namespace, rises
-//! only when all members support it and an administrator finalizes the upgrade (`upgrade.rs`). It never falls: a
-//! namenode of an earlier version cannot join any more, nor open the directory of a member, and its messages are
-//! rejected.
+//! only when all members that count support it (`upgrade.rs`). It never falls: a namenode of an earlier version cannot
+//! join any more, nor open the directory of a member, and its messages are rejected. A namenode below
+//! [`MIN_FEATURE_LEVEL`] never counts, whatever the level of the cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use cairn_host::disk::SharedDisk;
 use cairn_host::net::{FIRST_REPLY_TIMEOUT, Network};
 use cairn_metadata::records;
 use cairn_metadata::store::Store;
-use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
-use cairn_proto::version::VERSION;
+use cairn_proto::limits::{FEATURE_LEVEL, MIN_FEATURE_LEVEL};
+use cairn_proto::version::{self, VERSION};
 use cairn_proto::{Error, ErrorCode};
 use futures::future::join_all;
 
@@ -45,6 +45,19 @@ pub fn check_supported(level: u32) -> Result<(), Error> {
     )))
 }
 
+/// Returns why a namenode that supports the level `reported` is rejected by a cluster of the level `cluster`.
+pub fn check_namenode(reported: u32, cluster: u32) -> Result<(), String> {
+    let required = cluster.max(MIN_FEATURE_LEVEL);
+    if reported >= required {
+        return Ok(());
+    }
+    Err(format!(
+        "it has version {}, and the cluster needs {} or later; install {VERSION} there",
+        version::of_level(reported),
+        version::of_level(required)
+    ))
+}
+
 /// The level that this namenode has applied, which keeps programs below it out. Clones share it.
 #[derive(Debug, Clone)]
 pub struct RequiredLevel {
@@ -72,11 +85,7 @@ impl RequiredLevel {
     /// Returns why a member with the level `reported` in its message is rejected. The directory does not stop a member
     /// that was taken back to an earlier version before it had applied the rise.
     pub fn check_member(&self, reported: u32) -> Result<(), String> {
-        let required = self.level.load(Ordering::Acquire);
-        if required < LEVEL_0_2 || reported >= required {
-            return Ok(());
-        }
-        Err(format!("its version does not support the cluster's feature level {required}; upgrade it"))
+        check_namenode(reported, self.level.load(Ordering::Acquire))
     }
 }
 
@@ -92,16 +101,11 @@ pub async fn level_of_new_cluster(group: &RaftHandle, network: &Arc<dyn Network>
 }
 
 /// Returns the level of a new cluster, given those of the other members; `None`: ask again. A silent minority may be
-/// gone for good, so it is not waited for at a level that rejects it if it returns with an earlier version.
+/// gone for good, so it is not waited for. It is rejected if it returns with an earlier version.
 fn first_level(others: &[Option<u32>]) -> Option<u32> {
-    let level = others.iter().flatten().copied().fold(FEATURE_LEVEL, u32::min);
-    let silent = others.iter().filter(|level| level.is_none()).count();
-    match silent {
-        0 => Some(level),
-        _ if 2 * silent > others.len() => None,
-        _ if level >= LEVEL_0_2 => Some(level),
-        _ => Some(0),
-    }
+    let served: Vec<u32> =
+        others.iter().flatten().copied().filter(|&level| level >= MIN_FEATURE_LEVEL).collect();
+    (2 * served.len() >= others.len()).then(|| served.into_iter().fold(FEATURE_LEVEL, u32::min))
 }
 
 #[cfg(test)]
@@ -113,9 +117,9 @@ mod tests {
         let own = Some(FEATURE_LEVEL);
         assert_eq!(first_level(&[]), own);
         assert_eq!(first_level(&[own, Some(FEATURE_LEVEL + 1)]), own);
-        assert_eq!(first_level(&[own, Some(9)]), Some(9));
+        assert_eq!(first_level(&[own, Some(MIN_FEATURE_LEVEL)]), Some(MIN_FEATURE_LEVEL));
         assert_eq!(first_level(&[own, None]), own, "the silent one is rejected if it is older");
-        assert_eq!(first_level(&[Some(9), None]), Some(0), "nothing would reject the silent one");
+        assert_eq!(first_level(&[own, Some(MIN_FEATURE_LEVEL - 1)]), own, "the old one does not count");
         assert_eq!(first_level(&[None, None]), None);
         assert_eq!(first_level(&[None]), None);
     }
@@ -124,11 +128,14 @@ mod tests {
     fn a_raised_level_rejects_older_members_and_one_beyond_this_program_stops_it() {
         let dir = tempfile::tempdir().unwrap();
         let required = RequiredLevel::new(cairn_host::disk::real(), dir.path().into());
-        required.raise(9).unwrap();
-        assert_eq!(required.check_member(0), Ok(()), "version 0.1.0 reports no level");
+        required.raise(1).unwrap();
+        let refusal = required.check_member(MIN_FEATURE_LEVEL - 1).unwrap_err();
+        assert!(refusal.contains("has version 0.5.0") && refusal.contains("needs 0.6.0"), "{refusal}");
+        assert_eq!(required.check_member(MIN_FEATURE_LEVEL), Ok(()));
+
         required.raise(FEATURE_LEVEL).unwrap();
-        required.raise(9).unwrap();
-        assert!(required.check_member(0).unwrap_err().contains("upgrade it"));
+        required.raise(1).unwrap();
+        assert!(required.check_member(MIN_FEATURE_LEVEL).unwrap_err().contains("has version 0.6.0"));
         assert_eq!(required.check_member(FEATURE_LEVEL), Ok(()));
         assert_eq!(required.raise(FEATURE_LEVEL + 1).unwrap_err().code, ErrorCode::UnsupportedVersion);
     }

@@ -7,7 +7,6 @@ use cairn_proto::fs::{
     ChangeSetting, CloseSession, Command, Cred, InitializeCluster, Mutation, NodeRef, OpenSession,
     RaiseFeatureLevel, SetReplication, SetTrash, mutation,
 };
-use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::protection::Protection;
 use cairn_proto::trash::UNLINKS_SETTING;
 
@@ -19,8 +18,7 @@ const TRASH_KEEP_NS: i64 = DEFAULT_TRASH_KEEP_MS as i64 * 1_000_000;
 const FIRST_SESSION: u64 = 1;
 
 /// Returns the commands that form a cluster whose namenodes all support `feature_level`; they belong into one log entry.
-/// The settings are made in a session, as by an administrator, because namenodes of the first release accept the trash
-/// in no other way.
+/// The settings are made in a session, as by an administrator.
 pub fn commands(
     record: InitializeCluster,
     feature_level: u32,
@@ -29,11 +27,12 @@ pub fn commands(
 ) -> Vec<Command> {
     let client = "formation of the cluster".to_owned();
     let has_capabilities = !record.secret.is_empty();
-    let mut commands = vec![own(mutation::Op::InitializeCluster(record))];
-    if feature_level > 0 {
-        commands.push(own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: feature_level })));
-    }
-    commands.push(own(mutation::Op::OpenSession(OpenSession { client, ..OpenSession::default() })));
+    let mut commands = vec![
+        own(mutation::Op::InitializeCluster(record)),
+        own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: feature_level })),
+        own(mutation::Op::OpenSession(OpenSession { client, ..OpenSession::default() })),
+    ];
+
     let mut in_session = vec![mutation::Op::SetTrash(SetTrash { keep_ns: TRASH_KEEP_NS })];
     if policy != Protection::Default {
         let (replication, coding) = policy.numbers();
@@ -46,23 +45,18 @@ pub fn commands(
             is_copied: false,
         }));
     }
-    if min_replicas > 1 && feature_level >= LEVEL_0_3 {
-        let (name, value) = (MIN_REPLICAS.into(), Some(min_replicas.into()));
-        in_session.push(mutation::Op::ChangeSetting(ChangeSetting { name, value, uid: None }));
-    } else if min_replicas > 1 {
-        tracing::warn!(
-            "min_replicas has no effect: a namenode has an earlier version; upgrade it, then run \
-             `cairn admin finalize-upgrade` and `cairn config set min_replicas`"
-        );
+
+    let set = |name: &str, value: u64| {
+        mutation::Op::ChangeSetting(ChangeSetting { name: name.into(), value: Some(value), uid: None })
+    };
+    if min_replicas > 1 {
+        in_session.push(set(MIN_REPLICAS, min_replicas.into()));
     }
-    if has_capabilities && feature_level >= LEVEL_0_3 {
-        let name = RANGES_SETTING.into();
-        in_session.push(mutation::Op::ChangeSetting(ChangeSetting { name, value: Some(1), uid: None }));
+    if has_capabilities {
+        in_session.push(set(RANGES_SETTING, 1));
     }
-    if feature_level >= LEVEL_0_4 {
-        let name = UNLINKS_SETTING.into();
-        in_session.push(mutation::Op::ChangeSetting(ChangeSetting { name, value: Some(1), uid: None }));
-    }
+    in_session.push(set(UNLINKS_SETTING, 1));
+
     in_session.push(mutation::Op::CloseSession(CloseSession {}));
     commands.extend((1..).zip(in_session).map(|(seq, op)| Command {
         session: FIRST_SESSION,

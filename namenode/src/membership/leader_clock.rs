@@ -1,7 +1,6 @@
 //! The leader's clock, which tells the date: the machine's clock, unless that is far from all other namenodes' clocks.
 //!
-//! So one wrong clock in a group misdates no files. Below feature level 12 the date never runs backwards, and a single
-//! timestamp from a clock that is years ahead would stop it for years.
+//! So one wrong clock in a group misdates no files.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,6 +10,7 @@ use cairn_authority::nanoseconds;
 use cairn_host::clock::Clock;
 use cairn_host::net::{FIRST_REPLY_TIMEOUT, Network};
 use cairn_proto::control::GetLeaderRequest;
+use cairn_proto::limits::MIN_FEATURE_LEVEL;
 use cairn_proto::sort::SharedSort;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -59,8 +59,7 @@ impl LeaderClock {
         let asking = others.map(|other| async move {
             let mut client = peer_client::namenode(network, &other.address).ok()?;
             let reply = client.get_leader(GetLeaderRequest {}).await.ok()?.into_inner();
-            // 0: the namenode has an earlier version, which does not report its time.
-            (reply.now_ns != 0).then_some((reply.now_ns, Instant::now()))
+            (reply.feature_level >= MIN_FEATURE_LEVEL).then_some((reply.now_ns, Instant::now()))
         });
         let clocks = answers(asking.collect()).await;
         if let Some(&furthest) = clocks.last() {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use cairn_authority::nanoseconds;
 use cairn_host::clock::Clock;
 use cairn_metadata::time;
-use cairn_proto::fs::{Command, CommandBatch};
-use cairn_proto::limits::LEVEL_0_4;
+use cairn_proto::Error;
+use cairn_proto::fs::{Command, CommandBatch, outcome};
 use cairn_proto::store::Meta;
 use parking_lot::Mutex;
 use prost::Message;
@@ -34,7 +34,7 @@ const DOUBT: Duration = Duration::from_secs(86_400);
 #[derive(Debug, Clone)]
 pub struct LogClock {
     date: Arc<dyn Clock>,
-    /// `None` below feature level 12, where the log time is the date.
+    /// `None` before this namenode has led.
     running: Arc<Mutex<Option<Running>>>,
 }
 
@@ -88,11 +88,11 @@ impl LogClock {
         LogClock { date, running: Arc::default() }
     }
 
-    /// Continues the log time of `meta`. To be called at a takeover, and when the feature level has risen.
+    /// Continues the log time of `meta`. To be called at a takeover.
     pub fn resume(&self, meta: &Meta) {
         let gap_ns = self.date.now_ns().saturating_sub(time::date(meta));
         let counted_ns = gap_ns.clamp(0, nanoseconds(MAX_GAP));
-        *self.running.lock() = (meta.feature_level >= LEVEL_0_4).then(|| Running {
+        *self.running.lock() = Some(Running {
             start: Instant::now(),
             start_ns: meta.time_ns.saturating_add(counted_ns),
             last_entry: Instant::now(),
@@ -101,6 +101,14 @@ impl LogClock {
             step: None,
             believed: (meta.date_offset_ns, Instant::now()),
         });
+    }
+
+    /// Resumes if the log is ahead of this clock. The entry that forms a cluster or raises an old one may have set the log
+    /// time to the date.
+    pub fn catch_up(&self, meta: &Meta) {
+        if meta.time_ns > self.now_ns() {
+            self.resume(meta);
+        }
     }
 
     /// Returns an entry with the present times.
@@ -112,6 +120,17 @@ impl LogClock {
             running.last_entry = Instant::now();
         }
         CommandBatch { time_ns, log_time_ns: running.as_ref().map(Running::now_ns), commands }
+    }
+
+    /// Writes one entry with these commands, past the proposer's queue. Fails with the first command that is refused.
+    pub async fn write(&self, group: &RaftHandle, commands: Vec<Command>) -> Result<(), Error> {
+        let entry = Bytes::from(self.entry(commands).encode_to_vec());
+        for outcome in group.write(entry).await?.await? {
+            if let Some(outcome::Result::Error(error)) = outcome.result {
+                return Err(error.into());
+            }
+        }
+        Ok(())
     }
 
     /// Returns by how many seconds the date has recently stepped, or 0.
@@ -141,12 +160,11 @@ impl LogClock {
     pub async fn keep(self, group: RaftHandle, leads: impl Fn() -> bool) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if leads() && self.check() {
-                let entry = Bytes::from(self.entry(Vec::new()).encode_to_vec());
-                let written = async { group.write(entry).await?.await };
-                if let Err(error) = written.await {
-                    tracing::debug!(%error, "log time not recorded");
-                }
+            if leads()
+                && self.check()
+                && let Err(error) = self.write(&group, Vec::new()).await
+            {
+                tracing::debug!(%error, "log time not recorded");
             }
         }
     }
@@ -155,8 +173,6 @@ impl LogClock {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicI64, Ordering};
-
-    use cairn_proto::limits::LEVEL_0_3;
 
     use super::*;
 
@@ -172,10 +188,10 @@ mod tests {
     }
 
     /// Takes over a log whose last entry has the log time of day 1 and the date of day 5.
-    fn take_over(feature_level: u32, date_ns: i64) -> (Arc<Set>, LogClock) {
+    fn take_over(date_ns: i64) -> (Arc<Set>, LogClock) {
         let date = Arc::new(Set(date_ns.into()));
         let clock = LogClock::new(date.clone());
-        clock.resume(&Meta { feature_level, time_ns: DAY, date_offset_ns: 4 * DAY, ..Meta::default() });
+        clock.resume(&Meta { time_ns: DAY, date_offset_ns: 4 * DAY, ..Meta::default() });
         (date, clock)
     }
 
@@ -184,7 +200,7 @@ mod tests {
         for (date_ns, gap_ns, step_s) in
             [(5 * DAY + 7, 7, 0), (400 * DAY, nanoseconds(MAX_GAP), 0), (4 * DAY, 0, -86_400)]
         {
-            let (_, clock) = take_over(LEVEL_0_4, date_ns);
+            let (_, clock) = take_over(date_ns);
             let entry = clock.entry(Vec::new());
             assert_eq!((entry.time_ns, entry.log_time_ns), (date_ns, Some(DAY + gap_ns)));
             assert_eq!(clock.recent_step_s(), step_s);
@@ -193,7 +209,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_step_is_reported_for_a_while_and_ages_nothing() {
-        let (date, clock) = take_over(LEVEL_0_4, 5 * DAY);
+        let (date, clock) = take_over(5 * DAY);
         date.0.fetch_add(DAY, Ordering::Relaxed);
         assert_eq!(clock.entry(Vec::new()).log_time_ns, Some(DAY));
         assert_eq!((clock.check(), clock.recent_step_s()), (false, 86_400));
@@ -206,19 +222,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_jump_forward_is_in_doubt_until_it_is_corrected_or_a_day_old() {
-        let (date, clock) = take_over(LEVEL_0_4, 5 * DAY);
+        let (date, clock) = take_over(5 * DAY);
         for (day, doubted) in [(205, 200), (5, 0), (105, 100)] {
             date.0.store(day * DAY, Ordering::Relaxed);
             assert_eq!(clock.doubted_ns(), doubted * DAY);
         }
         tokio::time::advance(DOUBT).await;
         assert_eq!(clock.doubted_ns(), 0);
-        assert!(take_over(LEVEL_0_4, 205 * DAY).1.doubted_ns() > 199 * DAY);
+        assert!(take_over(205 * DAY).1.doubted_ns() > 199 * DAY);
     }
 
-    #[test]
-    fn released_feature_levels_go_by_the_date() {
-        let (_, clock) = take_over(LEVEL_0_3, 9 * DAY);
-        assert_eq!((clock.now_ns(), clock.entry(Vec::new()).log_time_ns), (9 * DAY, None));
+    #[tokio::test(start_paused = true)]
+    async fn only_a_log_that_is_ahead_moves_the_clock_and_ends_a_doubt() {
+        let (_, clock) = take_over(9 * DAY);
+        let now_ns = clock.now_ns();
+        clock.catch_up(&Meta { time_ns: now_ns, date_offset_ns: 9 * DAY - now_ns, ..Meta::default() });
+        assert!(clock.doubted_ns() > 3 * DAY);
+
+        clock.catch_up(&Meta { time_ns: 9 * DAY, ..Meta::default() });
+        assert_eq!((clock.now_ns(), clock.doubted_ns()), (9 * DAY, 0));
     }
 }

@@ -12,14 +12,11 @@ use cairn_host::net::Network;
 use cairn_metadata::store::{Store, StoreError, View};
 use cairn_metadata::{records, time};
 use cairn_proto::capability::KEY;
-use cairn_proto::fs::{
-    Answer, CertificatesInfo, Command, InitializeCluster, Outcome, answer, mutation, outcome,
-};
-use cairn_proto::limits::{CODINGS, DEFAULT_REPLICATION};
+use cairn_proto::fs::{Answer, CertificatesInfo, InitializeCluster, answer, mutation};
+use cairn_proto::limits::DEFAULT_REPLICATION;
 use cairn_proto::protection::Protection;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
-use prost::Message;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -33,7 +30,6 @@ use crate::fatal::FatalSignal;
 use crate::identity::{Identity, Phase};
 use crate::leader::commit_barrier::CommitBarrier;
 use crate::leader::inode_leases::InodeLeases;
-use crate::leader::old_clients::OldDelegations;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::owner_quotas::OwnerQuotas;
 use crate::leader::sessions::{self, Sessions};
@@ -44,6 +40,7 @@ use crate::membership::features::{self, RequiredLevel};
 use crate::membership::formation;
 use crate::membership::leader_clock::LeaderClock;
 use crate::membership::log_clock::LogClock;
+use crate::membership::upgrade;
 use crate::metrics::Metrics;
 use crate::propose::{Proposer, own};
 use crate::raft::{self, GroupSettings, RaftHandle};
@@ -88,8 +85,6 @@ pub struct Member {
     pub owner_quotas: OwnerQuotas,
     /// Holds snapshots and backups until the namespace has all that was synced before them.
     pub commit_barrier: CommitBarrier,
-    /// Old clients whose delegations are being recalled.
-    pub old_delegations: OldDelegations,
     /// Whether clients' changes are logged with their users.
     pub audit: bool,
     /// Counters of this namenode.
@@ -268,7 +263,6 @@ impl Member {
             users: Users::new(Duration::from_millis(config.session_lease_ms)),
             owner_quotas,
             commit_barrier: CommitBarrier::default(),
-            old_delegations: OldDelegations::default(),
             audit: config.audit,
             counters,
             alarm,
@@ -517,20 +511,22 @@ impl LeaderTasks {
     }
 
     /// Completes a takeover before the first client is served: changes that earlier leaders acknowledged are
-    /// applied, and the cluster has its record.
+    /// applied, and the cluster has its record and a feature level that is served.
     async fn take_over(&self, term: u64) -> Result<(), Error> {
         let (readable, ()) =
             tokio::join!(self.group.ensure_readable(), self.clock.compare(&self.group, &self.network));
         readable?;
-        self.log_clock.resume(&self.meta()?);
+
+        let meta = self.meta()?;
+        self.log_clock.resume(&meta);
         self.leases.lead();
-        // The library's own first entry has no time. This one moves the log time past the outage.
-        let nothing = self.log_clock.entry(Vec::new());
-        let applied = self.group.write(Bytes::from(nothing.encode_to_vec())).await?;
-        applied.await?;
+        // Also without commands: the library's own first entry has no time, and this one moves the log time past the outage.
+        self.log_clock.write(&self.group, upgrade::before_serving(&meta)).await?;
         if !self.is_formed()? {
             self.form_cluster().await?;
         }
+        self.log_clock.catch_up(&self.meta()?);
+
         self.group.move_only_member(&self.advertise).await?;
         self.datanodes.lead(term).await;
         self.sessions.lead();
@@ -542,38 +538,14 @@ impl LeaderTasks {
 
     async fn form_cluster(&self) -> Result<(), Error> {
         let commands = if self.meta()?.cluster_id.is_empty() {
-            self.first_commands().await?
+            let level = features::level_of_new_cluster(&self.group, &self.network).await?;
+            let level = level.min(self.max_initial_level);
+            formation::commands(self.form.clone(), level, self.default_policy, self.min_replicas)
         } else {
             // The cluster was formed without TLS and uses it now: it only lacks the secret.
             vec![own(mutation::Op::InitializeCluster(self.form.clone()))]
         };
-        let batch = self.log_clock.entry(commands);
-        let applied = self.group.write(Bytes::from(batch.encode_to_vec())).await?;
-        let outcomes = applied.await?;
-        self.log_clock.resume(&self.meta()?);
-        for Outcome { result } in outcomes {
-            if let Some(outcome::Result::Error(error)) = result {
-                return Err(error.into());
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the commands that form the cluster. The root directory gets its policy only if all namenodes support
-    /// policies.
-    async fn first_commands(&self) -> Result<Vec<Command>, Error> {
-        let level = features::level_of_new_cluster(&self.group, &self.network).await?;
-        let level = level.min(self.max_initial_level);
-        let mut policy = self.default_policy;
-        if policy != Protection::Default && level < CODINGS {
-            tracing::warn!(
-                %policy,
-                "default_policy has no effect: a namenode has an earlier version; upgrade it, then run \
-                 `cairn admin finalize-upgrade` and `cairn policy set`"
-            );
-            policy = Protection::Default;
-        }
-        Ok(formation::commands(self.form.clone(), level, policy, self.min_replicas))
+        self.log_clock.write(&self.group, commands).await
     }
 
     fn is_formed(&self) -> Result<bool, Error> {

@@ -7,8 +7,8 @@ use cairn_proto::control::raft_client::RaftClient;
 use futures::stream::{BoxStream, StreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
 
 /// The way in which a member gets append requests. It answers them in order.
 pub struct AppendLink {
@@ -18,23 +18,11 @@ pub struct AppendLink {
 }
 
 impl AppendLink {
-    /// Opens a stream. A member of the first release gets one call after the other instead.
+    /// Opens a stream.
     pub async fn open(mut client: RaftClient<Channel>) -> Result<AppendLink, Status> {
         let (requests, queued) = mpsc::unbounded_channel();
-        match client.stream_entries(UnboundedReceiverStream::new(queued)).await {
-            Ok(answers) => Ok(AppendLink { requests, answers: answers.into_inner().boxed() }),
-            Err(status) if status.code() == Code::Unimplemented => Ok(AppendLink::of_calls(client)),
-            Err(status) => Err(status),
-        }
-    }
-
-    fn of_calls(client: RaftClient<Channel>) -> AppendLink {
-        let (requests, queued) = mpsc::unbounded_channel();
-        let answers = UnboundedReceiverStream::new(queued).then(move |request| {
-            let mut client = client.clone();
-            async move { client.append_entries(request).await.map(Response::into_inner) }
-        });
-        AppendLink { requests, answers: answers.boxed() }
+        let answers = client.stream_entries(UnboundedReceiverStream::new(queued)).await?;
+        Ok(AppendLink { requests, answers: answers.into_inner().boxed() })
     }
 
     /// Queues a request. If the stream has ended, the answers tell why.
@@ -55,16 +43,14 @@ mod tests {
     use cairn_proto::control::raft_server::{Raft, RaftServer};
     use futures::FutureExt;
     use tokio_stream::wrappers::TcpListenerStream;
-    use tonic::{Request, Streaming};
+    use tonic::{Request, Response, Streaming};
 
     use super::*;
 
     type Answered<T = RaftBytes> = Result<Response<T>, Status>;
 
-    /// A member that answers each request with itself, either on streams or in calls.
-    struct Echo {
-        has_streams: bool,
-    }
+    /// A member that answers each request with itself.
+    struct Echo;
 
     #[tonic::async_trait]
     impl Raft for Echo {
@@ -74,13 +60,11 @@ mod tests {
             &self,
             request: Request<Streaming<RaftBytes>>,
         ) -> Answered<Self::StreamEntriesStream> {
-            self.has_streams
-                .then(|| Response::new(request.into_inner().boxed()))
-                .ok_or(Status::unimplemented(""))
+            Ok(Response::new(request.into_inner().boxed()))
         }
 
-        async fn append_entries(&self, request: Request<RaftBytes>) -> Answered {
-            (!self.has_streams).then(|| Response::new(request.into_inner())).ok_or(Status::unimplemented(""))
+        async fn append_entries(&self, _: Request<RaftBytes>) -> Answered {
+            Err(Status::unimplemented(""))
         }
 
         async fn vote(&self, _: Request<RaftBytes>) -> Answered {
@@ -105,21 +89,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_of_both_versions_answer_in_order_and_a_cancelled_wait_loses_nothing() {
-        for has_streams in [true, false] {
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = format!("http://{}", listener.local_addr().unwrap());
-            let server =
-                tonic::transport::Server::builder().add_service(RaftServer::new(Echo { has_streams }));
-            tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-            let client = RaftClient::connect(address).await.unwrap();
-            let mut link = AppendLink::open(client).await.unwrap();
+    async fn a_member_answers_in_order_and_a_cancelled_wait_loses_nothing() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        let server = tonic::transport::Server::builder().add_service(RaftServer::new(Echo));
+        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let client = RaftClient::connect(address).await.unwrap();
+        let mut link = AppendLink::open(client).await.unwrap();
 
-            (0..5).for_each(|from| link.send(RaftBytes { from, ..RaftBytes::default() }));
-            assert!(link.receive().now_or_never().is_none());
-            for from in 0..5 {
-                assert_eq!(link.receive().await.unwrap().from, from);
-            }
+        (0..5).for_each(|from| link.send(RaftBytes { from, ..RaftBytes::default() }));
+        assert!(link.receive().now_or_never().is_none());
+        for from in 0..5 {
+            assert_eq!(link.receive().await.unwrap().from, from);
         }
     }
 }

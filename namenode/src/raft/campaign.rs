@@ -1,7 +1,7 @@
 //! When this namenode may campaign.
 //!
 //! The library campaigns soon after the leader's lease has expired. The lease is short, because a longer one would be
-//! unsafe beside namenodes of earlier releases, and a leader whose disk or core is busy for a moment loses it. Nobody is
+//! unsafe beside namenodes of the last release, and a leader whose disk or core is busy for a moment loses it. Nobody is
 //! served during that moment, but an election would take longer. So a follower waits for [`PATIENCE`].
 
 use std::time::Duration;

@@ -59,7 +59,11 @@ impl Contact {
 
     /// Records which program has answered for a member. Returns why its answer does not count, if it does not.
     pub fn check_answer(&self, member: u64, answer: &RaftBytes) -> Result<(), String> {
-        self.0.programs.lock().insert(member, (version::of_node(&answer.version), answer.feature_level));
+        let version = match answer.version.as_str() {
+            "" => version::of_level(answer.feature_level),
+            reported => version::of_node(reported),
+        };
+        self.0.programs.lock().insert(member, (version, answer.feature_level));
         self.0.certificates.lock().insert(member, answer.certificate);
         self.0.disks.lock().insert(member, answer.disk);
         self.0.apply_reports.record(member, answer.progress);

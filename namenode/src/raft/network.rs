@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_host::disk::SharedDisk;
-use cairn_proto::control::RaftBytes;
 use cairn_proto::control::raft_client::RaftClient;
-use cairn_proto::limits::{FEATURE_LEVEL, MAX_MESSAGE};
+use cairn_proto::control::{GetLeaderRequest, RaftBytes};
+use cairn_proto::limits::{FEATURE_LEVEL, MAX_MESSAGE, MIN_FEATURE_LEVEL};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -37,7 +37,7 @@ use super::types::{Types, Vote};
 use super::wire::{self, AppendRange, Ballot};
 use crate::disk_space::DiskSpace;
 use crate::log::Log;
-use crate::membership::peer_client;
+use crate::membership::{features, peer_client};
 
 /// Timeout of a vote or a transfer, which wait for the receiver's fsync, and the longest of any message without entries.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -232,8 +232,28 @@ impl Peer {
         if let Some(link) = self.idle_link.get_mut().take() {
             return Ok(link);
         }
-        let opening = AppendLink::open(self.client()?);
+        let client = self.client()?;
+        let opening = async {
+            self.check_version().await?;
+            AppendLink::open(client).await
+        };
         within(Instant::now() + APPEND_TIMEOUT, opening, &self.network.contact, self.target).await
+    }
+
+    /// Fails unless the member is known to be served. Rejecting its answers is not enough: a namenode of the first release
+    /// would apply entries of any level by its own rules, and keep a diverged store.
+    async fn check_version(&self) -> Result<(), Status> {
+        let Network { contact, network, .. } = &self.network;
+        if contact.program(self.target).is_some_and(|(_, level)| level >= MIN_FEATURE_LEVEL) {
+            return Ok(());
+        }
+
+        let reply = peer_client::namenode(network, &self.address)
+            .map_err(|error| Status::unavailable(error.to_string()))?
+            .get_leader(GetLeaderRequest {})
+            .await?;
+        features::check_namenode(reply.into_inner().feature_level, MIN_FEATURE_LEVEL)
+            .map_err(Status::failed_precondition)
     }
 
     /// Keeps a link on which all requests are answered.

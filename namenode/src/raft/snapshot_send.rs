@@ -160,10 +160,6 @@ impl Transfer {
             let attempt = match self.ask().await {
                 Ok(Progress::Installed(vote)) => Ok(vote),
                 Ok(Progress::Received { bytes, is_busy }) => self.resume(bytes, is_busy).await,
-                // Version 0.1.0 keeps nothing of a broken transfer.
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Ok(self.stream(Encoder::default()).await?)
-                }
                 Err(status) => Err(status),
             };
             match attempt {

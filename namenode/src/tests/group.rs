@@ -221,14 +221,20 @@ fn a_new_cluster_has_the_level_of_this_version_and_rejects_an_earlier_one() {
     let fs = status.fs.unwrap();
     assert_eq!(fs.feature_level, FEATURE_LEVEL);
     let leader = status.namenodes.iter().find(|node| node.leader).unwrap();
-    // As version 0.1.0 sends it, without a level. The level is checked before the payload.
-    let vote = RaftBytes { cluster_id: fs.cluster_id, from: 9, to: leader.id, ..RaftBytes::default() };
+    // The level is checked before the payload.
+    let vote = RaftBytes {
+        cluster_id: fs.cluster_id,
+        from: 9,
+        to: leader.id,
+        feature_level: FEATURE_LEVEL - 1,
+        ..RaftBytes::default()
+    };
     let answer = group.client.block_on(async {
         let channel = peer_client::connect_lazily(&Env::default().network, &leader.address).unwrap();
         RaftClient::new(channel).vote(vote).await
     });
     let rejection = answer.unwrap_err();
-    assert!(rejection.message().contains("does not support the cluster's feature level"), "{rejection}");
+    assert!(rejection.message().contains("has version 0.6.0, and the cluster needs 0.7.0"), "{rejection}");
 }
 
 #[test]

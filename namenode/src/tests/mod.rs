@@ -5,7 +5,7 @@ mod catch_up;
 mod cold;
 mod full_disk;
 mod group;
-mod old_clients;
+mod outdated_clients;
 mod owner_quotas;
 mod single;
 
@@ -109,14 +109,14 @@ pub struct Client {
     pub addresses: Vec<String>,
     pub session: u64,
     seq: u64,
-    /// It acts as a client before version 0.3.0.
-    pub is_old: bool,
+    /// The name that it gives in each batch.
+    pub name: String,
 }
 
 impl Client {
     pub fn new(configs: &[Config]) -> Client {
         let addresses = configs.iter().map(|config| config.advertise.clone()).collect();
-        Client { runtime: runtime(), addresses, session: 0, seq: 0, is_old: false }
+        Client { runtime: runtime(), addresses, session: 0, seq: 0, name: "test".into() }
     }
 
     async fn exchange(address: &str, batch: CallBatch) -> Option<ReplyBatch> {
@@ -145,7 +145,8 @@ impl Client {
         let batch = CallBatch {
             session: self.session,
             calls,
-            reports_uncommitted: !self.is_old,
+            client: self.name.clone(),
+            reports_uncommitted: true,
             ..CallBatch::default()
         };
         let reply =

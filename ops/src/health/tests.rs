@@ -228,11 +228,6 @@ fn a_policy_that_cannot_be_met_degrades() {
     assert_eq!(judge(&status).texts(), ["erasure coding of 2 chunks needs 9 datanodes, not 3"]);
     status.stripes = Some(fs::StripesInfo { candidates: 39, ..Default::default() });
     assert_eq!(codes(&status), []);
-    status.datanodes[2].lacks_coding = true;
-    assert_eq!(
-        judge(&status).texts(),
-        ["erasure coding of 39 chunks waits for the upgrade of datanodes (dn3:1)"]
-    );
     status.stripes = None;
     assert_eq!(codes(&status), [], "nothing is to be coded");
     status.repair =

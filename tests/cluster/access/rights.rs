@@ -83,7 +83,8 @@ fn stream_calls() -> Vec<(String, call::Kind)> {
 async fn replies(channel: &Channel, kinds: Vec<call::Kind>) -> Vec<String> {
     let count = kinds.len();
     let call = |(kind, id)| Call { id, kind: Some(kind), cred: Some(fs::Cred::root()), ..Default::default() };
-    let batch = CallBatch { calls: kinds.into_iter().zip(1..).map(call).collect(), ..Default::default() };
+    let calls = kinds.into_iter().zip(1..).map(call).collect();
+    let batch = CallBatch { calls, feature_level: cairn_proto::limits::FEATURE_LEVEL, ..Default::default() };
     let opened = NamenodeClient::new(channel.clone())
         .client_stream(stream::iter([batch]).chain(stream::pending()))
         .await;

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Killed, digest, digests, make_file, make_tree, over_tls, text};
+use crate::support::{Cluster, digests, make_file, make_tree, text};
 
 /// Time between two files of the writer.
 const WRITER_PAUSE: Duration = Duration::from_millis(400);
@@ -207,57 +206,4 @@ fn get_and_ls_show_what_keeps_a_policy_from_being_met() {
     cluster.ok(&["policy", "set", "1x@hdd", "/archive"]);
     assert_eq!(shown("get", "/archive")["differing_files"], 0);
     cluster.wait_for("the policy to be met again", |_| shown("ls", "/archive")["unmet"] == json!([]));
-}
-
-/// Returns the program that `CAIRN_RELEASED` names, if it has version 0.3.0.
-fn program_of_0_3() -> Option<PathBuf> {
-    let program = PathBuf::from(std::env::var_os("CAIRN_RELEASED")?);
-    let version = Command::new(&program).arg("--version").output().unwrap().stdout;
-    String::from_utf8_lossy(&version).contains(" 0.3.0").then_some(program)
-}
-
-/// `tests/scripts/upgrade.sh` runs it.
-#[test]
-fn released_clients_work_and_a_released_datanode_has_no_class() {
-    let Some(old) = program_of_0_3().filter(|_| !over_tls()) else {
-        return eprintln!("skipped: it needs version 0.3.0 in CAIRN_RELEASED, and no TLS");
-    };
-    let cluster = up(&["--datanodes", "3"]);
-    let run_old = |args: &[&str]| {
-        let output = cluster.command_of(&old, args).output().unwrap();
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    };
-    let old_disk = cluster.scratch("old");
-    let args =
-        ["datanode", "--dir", text(&old_disk), "--listen", "127.0.0.1:0", "--host", "old", "--reserve", "0"];
-    // In a rack of its own, it would keep a replica: protection outranks class.
-    let args = [&args[..], &["--rack", "/rack1"]].concat();
-    let _datanode = Killed(cluster.command_of(&old, &args).stderr(Stdio::null()).spawn().unwrap());
-    cluster.wait_for("the old datanode", |status| status["datanodes"][3]["liveness"] == "live");
-
-    // The datanode takes replicas, but counts for no class.
-    let file = cluster.scratch("file");
-    make_file(&file, 3 << 20, 4);
-    cluster.ok(&["mkdir", "/db"]);
-    cluster.ok(&["put", "--policy", "4x", text(&file), "/db/moved"]);
-    let is_on_old_disk = || {
-        let held = chunks_in(&old_disk);
-        chunks_of(&cluster, &["/db/moved"]).keys().any(|chunk| held.contains(chunk))
-    };
-    cluster.wait_for("a replica on the old datanode", |_| is_on_old_disk());
-    for policy in ["4x@ssd", "4x@hdd"] {
-        assert!(cluster.fails(&["policy", "set", policy, "/db"]).contains("needs 4 datanodes"));
-    }
-
-    // The client knows no classes, so its data moves afterwards.
-    cluster.ok(&["policy", "set", "3x@ssd", "/db"]);
-    run_old(&["put", text(&file), "/db/written"]);
-    wait_for_replicas(&cluster, &["/db/moved", "/db/written"], &["ssd"; 3]);
-    cluster.wait_for("no replica on the old datanode", |_| !is_on_old_disk());
-
-    let back = cluster.scratch("back");
-    run_old(&["get", "/db", text(&back)]);
-    for name in ["moved", "written"] {
-        assert_eq!(digest(&back.join(name)), digest(&file), "{name}");
-    }
 }

@@ -186,10 +186,16 @@ impl Cluster {
     /// Runs a command that must succeed and returns its standard output.
     #[track_caller]
     pub fn ok(&self, args: &[&str]) -> String {
-        let output = self.run(args);
+        self.ok_by(Path::new(env!("CARGO_BIN_EXE_cairn")), args)
+    }
+
+    /// Like [`Cluster::ok`], with a `cairn` program of another version.
+    #[track_caller]
+    pub fn ok_by(&self, program: &Path, args: &[&str]) -> String {
+        let output = self.command_of(program, args).output().expect("cairn starts");
         assert!(
             output.status.success(),
-            "cairn {args:?}: {}\n{}{}",
+            "{program:?} {args:?}: {}\n{}{}",
             output.status,
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)

@@ -1,11 +1,10 @@
-//! Namenodes of the release that `CAIRN_RELEASED` names, beside those of this build; `tests/scripts/upgrade.sh` runs it for each release.
-
-use std::path::PathBuf;
+//! Namenodes of the release that `CAIRN_RELEASED` names, beside those of this build; `tests/scripts/upgrade.sh` runs it.
 
 use serde_json::Value;
 
 use crate::faults::slow_links::Group;
 use crate::support::{all_reachable, voters};
+use crate::upgrades::upgrade::program_in;
 
 /// The log is so short that an empty namenode gets a snapshot.
 const SHORT_LOG: &str = "[namenode]\nsnapshot_every = 4\nlog_keep = 2\n";
@@ -65,9 +64,7 @@ impl Mixed {
 
 #[test]
 fn each_mix_works_through_transfers_snapshots_changes_of_members_and_elections() {
-    let Some(old) = std::env::var_os("CAIRN_RELEASED").map(PathBuf::from) else {
-        return eprintln!("skipped: CAIRN_RELEASED does not name a released program");
-    };
+    let Some(old) = program_in("CAIRN_RELEASED") else { return };
     let mut mixed = Mixed { group: Group::start_by(&old, SHORT_LOG), made: 0 };
     (0..12).for_each(|_| mixed.write());
 

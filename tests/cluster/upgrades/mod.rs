@@ -3,4 +3,5 @@
 mod mixed_namenodes;
 pub mod released;
 mod rolling;
+mod unserved;
 pub mod upgrade;

@@ -1,22 +1,20 @@
-//! A rolling upgrade from a released program, which `CAIRN_RELEASED` names; `tests/scripts/upgrade.sh` runs it for each release.
+//! A rolling upgrade from the last release, which `CAIRN_RELEASED` names; `tests/scripts/upgrade.sh` runs it.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use cairn_proto::limits::FEATURE_LEVEL;
-use cairn_proto::owner_quota::FREE_FILE_BYTES;
 use cairn_proto::version::VERSION;
 use serde_json::Value;
 
 use crate::support::one_mount::can_mount;
 use crate::support::{Cluster, all_reachable, digests, make_tree, text};
-use crate::upgrades::released::check_owner_quotas_are_refused;
 use crate::upgrades::rolling::under_load;
 
 /// Format version of a namenode's directory after the upgrade is finalized.
-pub const DIRECTORY_VERSION: u64 = 11;
+pub const DIRECTORY_VERSION: u64 = 12;
 
 const DATANODES: [&str; 4] = ["dn1", "dn2", "dn3", "dn4"];
 
@@ -33,6 +31,35 @@ pub fn directory_version(cluster: &Cluster, name: &str) -> u64 {
     serde_json::from_slice::<Value>(&identity).unwrap()["version"].as_u64().unwrap()
 }
 
+/// Returns the program that a variable names. Without one, the test is skipped.
+pub fn program_in(variable: &str) -> Option<PathBuf> {
+    let program = std::env::var_os(variable).map(PathBuf::from);
+    if program.is_none() {
+        eprintln!("skipped: {variable} does not name a released program");
+    }
+    program
+}
+
+pub fn version_of(program: &Path) -> String {
+    let printed = Command::new(program).arg("--version").output().unwrap().stdout;
+    String::from_utf8_lossy(&printed).split_whitespace().nth(1).expect("a version").into()
+}
+
+/// Whether all three namenodes are reachable, and all datanodes live.
+pub fn is_at_work(status: &Value) -> bool {
+    let datanodes = status["datanodes"].as_array().cloned().unwrap_or_default();
+    all_reachable(status) && datanodes.iter().all(|node| node["liveness"] == "live")
+}
+
+/// Restarts a node with `program`, and waits until it is at work.
+pub fn restart(cluster: &Cluster, node: &str, program: &Path) -> Value {
+    cluster.cluster_verb(&["stop", node]);
+    // Or the leader would still count the process that has ended.
+    cluster.wait_for("the node gone", |status| !is_at_work(status));
+    cluster.ok_by(program, &["cluster", "start", node, "--dir", text(&cluster.dir())]);
+    cluster.wait_for("all nodes at work", is_at_work)
+}
+
 /// A cluster that the program `old` has formed.
 struct Mixed {
     cluster: Cluster,
@@ -44,12 +71,6 @@ struct Mixed {
 }
 
 impl Mixed {
-    #[track_caller]
-    fn run(&self, program: &Path, args: &[&str]) {
-        let output = self.cluster.command_of(program, args).output().unwrap();
-        assert!(output.status.success(), "{program:?} {args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    }
-
     /// Lets clients of both versions write, and clients of both versions read what they wrote.
     fn exchange(&mut self) {
         self.rounds += 1;
@@ -58,10 +79,10 @@ impl Mixed {
             let (tree, to) =
                 (self.cluster.scratch(&format!("r{round}-{writer}")), format!("/r{round}-{writer}"));
             make_tree(&tree, 20, 200_000, round);
-            self.run(program, &["put", text(&tree), &to]);
+            self.cluster.ok_by(program, &["put", text(&tree), &to]);
             for (reader, program) in programs.into_iter().enumerate() {
                 let back = self.cluster.scratch(&format!("back{round}-{writer}-{reader}"));
-                self.run(program, &["get", &to, text(&back)]);
+                self.cluster.ok_by(program, &["get", &to, text(&back)]);
                 assert_eq!(digests(&tree), digests(&back), "round {round}, writer {writer}, reader {reader}");
             }
         }
@@ -71,22 +92,9 @@ impl Mixed {
     fn check_all(&self, program: &Path) {
         for name in (1..=self.rounds).flat_map(|round| [0, 1].map(|writer| format!("r{round}-{writer}"))) {
             let back = self.cluster.scratch(&format!("again{}-{name}", self.rounds));
-            self.run(program, &["get", &format!("/{name}"), text(&back)]);
+            self.cluster.ok_by(program, &["get", &format!("/{name}"), text(&back)]);
             assert_eq!(digests(&self.cluster.scratch(&name)), digests(&back), "{name}");
         }
-    }
-
-    /// Restarts a node with `program`, and waits until it is at work.
-    fn restart(&self, node: &str, program: &Path) -> Value {
-        self.cluster.cluster_verb(&["stop", node]);
-        // Or the leader would still count the process that has ended.
-        let is_at_work = |status: &Value| {
-            let datanodes = status["datanodes"].as_array().cloned().unwrap_or_default();
-            all_reachable(status) && datanodes.iter().all(|node| node["liveness"] == "live")
-        };
-        self.cluster.wait_for("the node gone", |status| !is_at_work(status));
-        self.run(program, &["cluster", "start", node, "--dir", text(&self.cluster.dir())]);
-        self.cluster.wait_for("all nodes at work", is_at_work)
     }
 
     /// Restarts all nodes with `program`, one by one, the leader last. Before that one, finalizing must fail
@@ -94,10 +102,10 @@ impl Mixed {
     fn roll(&mut self, program: &Path, old_version: &str) {
         let mut namenodes = vec!["nn1", "nn2", "nn3"];
         for datanodes in DATANODES.chunks(2) {
-            datanodes.iter().for_each(|node| drop(self.restart(node, program)));
+            datanodes.iter().for_each(|node| drop(restart(&self.cluster, node, program)));
             let leader = self.cluster.leader();
             let follower = namenodes.iter().position(|node| *node != leader).unwrap();
-            let status = self.restart(namenodes.remove(follower), program);
+            let status = restart(&self.cluster, namenodes.remove(follower), program);
             assert_eq!(status["feature_level"], self.level);
             self.exchange();
         }
@@ -107,49 +115,23 @@ impl Mixed {
             "{printed}"
         );
         assert!(versions(&self.cluster.status().unwrap()).contains(&old_version));
-        self.restart(namenodes[0], program);
+        restart(&self.cluster, namenodes[0], program);
         self.exchange();
         assert_eq!(self.cluster.status().unwrap()["feature_level"], self.level, "it never rises by itself");
     }
 }
 
-/// Checks that the files of a mount before 0.6.0 count and keep growing, and that the namenodes refuse its new ones.
-fn check_quota_on_old_mount(cluster: &Cluster, point: &Path) {
-    cluster.ok(&["mkdir", "/team"]);
-    cluster.ok(&["chown", "0:7100", "/team"]);
-    cluster.ok(&["chmod", "2777", "/team"]);
-    let mut file = File::create(point.join("team/log")).unwrap();
-    file.write_all(b"first").and_then(|()| file.sync_all()).unwrap();
-
-    let set = cluster.run(&["quota", "set", "--group", "7100", "--bytes", "1"]);
-    assert!(
-        set.status.success() && String::from_utf8_lossy(&set.stderr).contains("`cairn sessions`"),
-        "{set:?}"
-    );
-    assert_eq!(File::create(point.join("team/new")).unwrap_err().kind(), ErrorKind::QuotaExceeded);
-
-    file.write_all(&vec![1; FREE_FILE_BYTES as usize]).and_then(|()| file.sync_all()).unwrap();
-    let usage: Value =
-        serde_json::from_str(&cluster.ok(&["quota", "get", "--group", "7100", "--json"])).unwrap();
-    assert_eq!([&usage[0]["bytes"], &usage[0]["inodes"]], [FREE_FILE_BYTES + 5, 2]);
-}
-
 #[test]
 fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_finalized() {
-    let Some(old) = std::env::var_os("CAIRN_RELEASED").map(PathBuf::from) else {
-        return eprintln!("skipped: CAIRN_RELEASED does not name a released program");
-    };
+    let Some(old) = program_in("CAIRN_RELEASED") else { return };
     assert!(can_mount(), "the load needs a mount");
     let (new, point) = (PathBuf::from(env!("CARGO_BIN_EXE_cairn")), tempfile::tempdir().unwrap().keep());
     // The mount and the gateways keep running the released program.
     let cluster = Cluster::up_by(&old, &["--namenodes", "3", "--datanodes", "4", "--mount", text(&point)]);
     let mut mixed = Mixed { cluster, old: old.clone(), new: new.clone(), level: Value::Null, rounds: 0 };
     mixed.exchange();
-    check_owner_quotas_are_refused(&mixed.cluster);
     mixed.level = mixed.cluster.status().unwrap()["feature_level"].clone();
-    let printed =
-        String::from_utf8(mixed.cluster.command_of(&old, &["--version"]).output().unwrap().stdout).unwrap();
-    let old_version = printed.split_whitespace().nth(1).expect("a version");
+    let old_version = &version_of(&old);
     under_load(&point, || {
         mixed.roll(&new, old_version);
         mixed.cluster.wait_for("finalizing due", |status| {
@@ -163,7 +145,6 @@ fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_final
     });
     let cluster = &mixed.cluster;
     assert_eq!(cluster.status().unwrap()["feature_level"], FEATURE_LEVEL);
-    check_quota_on_old_mount(cluster, &point);
 
     // The released program opens no directory any more, and does not join with an empty one.
     let leader = cluster.leader();
@@ -172,7 +153,7 @@ fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_final
     cluster.wait_for("its directory closed", |_| directory_version(cluster, node) == DIRECTORY_VERSION);
     cluster.cluster_verb(&["stop", node]);
     for refusal in
-        [&format!("identity.json: version {DIRECTORY_VERSION}"), "is of an earlier version than this cluster"]
+        [&format!("identity.json: version {DIRECTORY_VERSION}"), &format!("it has version {old_version}")]
     {
         // It may end before or after its start is reported.
         cluster.command_of(&old, &["cluster", "start", node, "--dir", text(&dir)]).output().unwrap();

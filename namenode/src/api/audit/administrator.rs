@@ -3,10 +3,8 @@
 use cairn_host::tls::peer::{CertificateIdentity, Kind, PeerIdentity};
 use cairn_metadata::events;
 use cairn_proto::fs::{Event, EventKind, RecordEvents, mutation};
-use cairn_proto::limits::EVENTS;
 use cairn_proto::{Error, ErrorCode};
 
-use crate::membership::features::stored_level;
 use crate::membership::member::Member;
 use crate::propose::own;
 
@@ -56,11 +54,8 @@ impl Administrator {
         );
     }
 
-    /// Records an act as an event. The act stands even if that fails. Version 0.1.0 stores the event as it is.
+    /// Records an act as an event. The act stands even if that fails.
     pub async fn record(&self, member: &Member, sentence: String) {
-        if stored_level(&*member.store).is_none_or(|level| level < EVENTS) {
-            return;
-        }
         let mut event =
             Event { kind: EventKind::Administered.into(), name: sentence.clone(), ..Event::default() };
         self.sign(&mut event);

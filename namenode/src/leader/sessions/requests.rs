@@ -3,7 +3,6 @@
 use cairn_metadata::records;
 use cairn_proto::control::{EndSessionRequest, SucceedSessionReply, SucceedSessionRequest};
 use cairn_proto::fs::SessionWait;
-use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::sort::SharedSort;
 use cairn_proto::{Error, ErrorCode};
 use tokio::time::Instant;
@@ -30,14 +29,8 @@ pub async fn succeed(
     member.group.ensure_readable().await?;
     // First: the session may end between the two reads, and must not seem to have another owner then.
     let old_owner = member.owner_of(session)?;
-    let (level, old, new) = member.view(|view| {
-        let level = records::meta(view)?.unwrap_or_default().feature_level;
-        Ok((level, records::session(view, session)?, records::session(view, successor)?))
-    })?;
-    if level < LEVEL_0_2 {
-        return Err(ErrorCode::NotSupported
-            .because("the upgrade is not finalized; run `cairn admin finalize-upgrade`"));
-    }
+    let (old, new) =
+        member.view(|view| Ok((records::session(view, session)?, records::session(view, successor)?)))?;
     let Some(new) = new.filter(|new| new.owner == owner) else {
         return Err(ErrorCode::SessionExpired.because(format!("session {successor}")));
     };

@@ -60,11 +60,9 @@ fn a_revocable_session_ends_on_conflict_eviction_or_timeout() {
 }
 
 #[test]
-fn a_need_ends_a_session_only_if_its_client_or_the_cluster_cannot_do_without() {
+fn a_need_ends_a_session_only_if_its_client_cannot_do_without() {
     let needs = [Need::CommitRecords, Need::RemovedFile(7), Need::Delegation(7), Need::End];
-    for (divisibility, first_to_end) in
-        [(Divisibility::None, 0), (Divisibility::Unnoticed, 2), (Divisibility::All, 3)]
-    {
+    for (divisibility, first_to_end) in [(Divisibility::Unnoticed, 2), (Divisibility::All, 3)] {
         for (index, need) in needs.into_iter().enumerate() {
             let (sessions, _) = revocable_mount();
             assert!(sessions.revoke(1, need));

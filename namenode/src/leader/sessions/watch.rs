@@ -70,7 +70,7 @@ impl Sessions {
             }
             existing.sort_unstable();
             for session in self.silent(now) {
-                match revocation::may_outlast_lease(&*store, &datanodes, session) {
+                match revocation::may_outlast_lease(&*store, session) {
                     Ok(may_outlast) => self.review(session, may_outlast, now),
                     Err(error) => return alarm.raise(error.to_string()),
                 }

@@ -195,7 +195,7 @@ impl Users {
 }
 
 impl Meter {
-    /// Notes the client's session, and its description there: a client of version 0.1.0 gives no other.
+    /// Notes the client's session, and its description there, which the leader has checked.
     pub fn set_session(&self, session: u64, description: String) {
         if let Some(Client { info, .. }) = self.users.0.table.lock().clients.get_mut(&self.stream) {
             (info.session, info.client) = (session, description);

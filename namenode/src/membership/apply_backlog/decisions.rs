@@ -100,7 +100,11 @@ pub mod tests {
         assert_eq!(delay_ms(group(&[0, 2000, 9000])), 0);
         assert_eq!(delay_ms(group(&[0, 0, 9000])), 0, "one is fast");
         assert_eq!(delay_ms(group(&[9000])), 0, "it is alone");
-        assert_eq!(delay_ms(with_last(&[0, 9000, 0], |node| node.progress = None)), 0, "one is of 0.5.0");
+        assert_eq!(
+            delay_ms(with_last(&[0, 9000, 0], |node| node.progress = None)),
+            0,
+            "one has not reported"
+        );
         assert_eq!(delay_ms(with_last(&[0, 9000], |node| node.reachable = false)), 0, "the report is stale");
         assert_eq!(delay_ms(with_last(&[0, 9000], |node| node.voter = false)), 0, "a learner catches up");
         assert_eq!(delay_ms(with_last(&[0, 2300, 0], |node| node.reachable = false)), 300);

@@ -41,7 +41,7 @@ impl Reports {
         ApplyProgress { applied: positions.applied, backlog_ms: backlog.as_millis() as u64 }
     }
 
-    /// Records what a member has answered. One of version 0.5.0 or earlier reports nothing.
+    /// Records what a member has answered.
     pub fn record(&self, member: u64, report: Option<ApplyProgress>) {
         self.others.lock().insert(member, report);
     }
