@@ -3,15 +3,16 @@
 use std::fs::{self, File, OpenOptions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::ptr;
 
 use nix::fcntl::{Flock, FlockArg};
 
+use crate::space::overdraft::UserMount;
 use crate::support::one_mount::{mounted, unmount};
-use crate::support::two_mounts::{TwoMounts, open};
-use crate::support::{Cluster, text};
+use crate::support::text;
+use crate::support::two_mounts::{TwoMounts, open, wait_until};
 
 const MIB: usize = 1 << 20;
 
@@ -126,51 +127,55 @@ fn assert_same(one: &Path, other: &Path) {
     }
 }
 
-/// Returns a cluster, its mount, and a sparse file in it whose mapping was written without room in a quota.
-fn written_over_quota() -> Option<(Cluster, PathBuf, File)> {
-    let (cluster, mount) = crate::space::overdraft::unsupported("/full", &["sparse", "other", "unlocked"])?;
-    let path = mount.join("full/sparse");
+/// Stores into a hole of `/full/sparse`, and has the leader reject that page. Returns the file.
+fn write_over_quota(mount: &UserMount) -> File {
+    let path = mount.point().join("full/sparse");
     let file = open(&path);
-    Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
+    let mut mapping = Mapping::of_cached(&file, MIB);
+    mapping.write(0, &[7; 100]);
+    mount.exhaust_overdraft();
+    drop(mapping);
     // The kernel gives its error to this close, and none to that of the writer.
     drop(File::open(&path).unwrap());
-    Some((cluster, mount, file))
+    file
 }
 
 #[test]
 fn the_unmount_reports_why_writes_through_a_mapping_are_lost_also_after_a_restart() {
-    let Some((cluster, mount, file)) = written_over_quota() else { return };
-    drop(file);
-    let (lock, mut mapping) =
-        (open(&mount.join("lock")), Mapping::of_cached(&open(&mount.join("full/other")), MIB));
+    let Some(mount) = UserMount::up(&["sparse", "other"]) else { return };
+    let (cluster, point) = (&mount.cluster, mount.point());
+    let lock = open(&point.join("lock"));
+    let mut mapping = Mapping::of_cached(&open(&point.join("full/other")), MIB);
     lock.lock().unwrap();
     mapping.write(MIB / 2, &[7; 100]);
+
+    drop(write_over_quota(&mount));
     drop(mapping);
     assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT), "`munmap` reports nothing");
     drop(lock);
-    cluster.ok(&["mount", "--restart", text(&mount)]);
+
+    cluster.ok(&["mount", "--restart", text(point)]);
     assert_eq!(cluster.ok(&["cat", "/full/sparse"]).find('\u{7}'), None);
-    let unmounted = cluster.run(&["umount", text(&mount)]);
+    let unmounted = cluster.run(&["umount", text(point)]);
     let printed = String::from_utf8_lossy(&unmounted.stderr);
     assert!(!unmounted.status.success() && printed.contains("quota exceeded"), "{printed}");
-    drop(cluster);
-    fs::remove_dir(&mount).expect("the mount point is free again");
 }
 
 #[test]
 fn the_writer_of_a_mapping_goes_on_after_a_quota_has_failed_its_sync() {
-    let Some((cluster, mount, file)) = written_over_quota() else { return };
+    let Some(mount) = UserMount::up(&["sparse"]) else { return };
+    let file = write_over_quota(&mount);
     // SQLite takes such locks on its shared memory, and never syncs that.
     drop(Flock::lock(file.try_clone().unwrap(), FlockArg::LockShared).expect("a lock"));
     file.sync_all().expect_err("the bytes are lost");
-    cluster.ok(&["quota", "set", "/full", "--bytes", "8G"]);
+
+    mount.cluster.ok(&["quota", "set", "/full", "--bytes", "8G"]);
+    wait_until("the hole has room", || file.read_exact_at(&mut [0], MIB as u64 / 2).is_ok());
     Mapping::of(&file, MIB).write(MIB / 2, &[9; 100]);
     file.sync_all().unwrap();
-    assert_eq!(cluster.ok(&["cat", "/full/sparse"]).find('\u{9}'), Some(MIB / 2));
+    assert_eq!(mount.cluster.ok(&["cat", "/full/sparse"]).find('\u{9}'), Some(MIB / 2));
     drop(file);
-    unmount(&cluster, &mount);
-    drop(cluster);
-    fs::remove_dir(&mount).expect("the mount point is free again");
+    unmount(&mount.cluster, mount.point());
 }
 
 #[test]
@@ -272,22 +277,24 @@ fn own_changes_of_a_mapped_file_drop_no_page() {
 
 #[test]
 fn refused_pages_that_no_sync_reports_are_a_loss_of_the_file() {
-    let Some((cluster, mount, file)) = written_over_quota() else { return };
-    assert_eq!(nix::unistd::close(file), Err(nix::errno::Errno::EDQUOT));
+    let Some(user_mount) = UserMount::up(&["sparse", "unlocked"]) else { return };
+    let (cluster, mount) = (&user_mount.cluster, user_mount.point());
     let (lock, path) = (open(&mount.join("lock")), mount.join("full/unlocked"));
     let file = open(&path);
+    let mut mapping = Mapping::of_cached(&file, MIB);
     lock.lock().unwrap();
-    Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
+    mapping.write(0, &[7; 100]);
+
+    assert_eq!(nix::unistd::close(write_over_quota(&user_mount)), Err(nix::errno::Errno::EDQUOT));
+    drop(mapping);
     assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
     assert!((0..3).all(|_| file.sync_all().is_err()), "no sync ends it");
     for refused in [File::open(&path).map(drop), fs::rename(&path, mount.join("full/done"))] {
         assert_eq!(refused.unwrap_err().raw_os_error(), Some(libc::EIO));
     }
     drop((lock, file));
-    assert!(cluster.fails(&["umount", text(&mount)]).contains("quota exceeded"));
+    assert!(cluster.fails(&["umount", text(mount)]).contains("quota exceeded"));
     assert!(cluster.logs().contains("full/unlocked"));
-    drop(cluster);
-    fs::remove_dir(&mount).expect("the mount point is free again");
 }
 
 #[test]

@@ -527,17 +527,15 @@ fn write_asynchronously(file: &File, offset: i64) -> i64 {
 
 #[test]
 fn a_page_without_room_never_reads_as_its_older_bytes() {
-    let Some((cluster, mount)) = crate::space::overdraft::unsupported("/full", &["evicted", "unlocked"])
-    else {
-        return;
-    };
     for name in ["evicted", "unlocked"] {
-        let path = mount.join("full").join(name);
+        let Some(mount) = crate::space::overdraft::UserMount::up(&[name]) else { return };
+        let path = mount.point().join("full").join(name);
         let (file, lock) = (open(&path), File::open(&path).unwrap());
         file.set_len(PAGE as u64).and_then(|()| lock.lock()).unwrap();
         file.read_exact_at(&mut [0], 0).unwrap();
         let mapping = Mapping::new(&file, libc::PROT_WRITE);
         mapping.store(b'N');
+        mount.exhaust_overdraft();
         if name == "unlocked" {
             assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
         }
@@ -546,8 +544,6 @@ fn a_page_without_room_never_reads_as_its_older_bytes() {
         let mut byte = [0];
         assert!(file.read_at(&mut byte, 0).is_err() || byte == *b"N", "{name}");
     }
-    drop(cluster);
-    fs::remove_dir(&mount).expect("the mount point is free again");
 }
 
 #[test]

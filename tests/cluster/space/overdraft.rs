@@ -1,25 +1,53 @@
 //! Mappings below a quota that has no room.
 
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::Path;
 
 use cairn_host::tls::Tls;
 use cairn_proto::{ROOT_INODE, fs};
 use serde_json::Value;
 
 use crate::several_mounts::kernel_caches::Mapping;
-use crate::support::two_mounts::{TwoMounts, open, wait_until};
-use crate::support::{Cluster, over_tls};
+use crate::support::one_mount::can_mount;
+use crate::support::two_mounts::{MountPoint, Mounted, TwoMounts, open, wait_until};
+use crate::support::{Cluster, text};
 
 const BLOCK: u64 = 512 << 10;
 const MAX_OVERDRAFT: u64 = 4 << 30;
 
-/// Returns a mounted cluster of feature level 10, which has no overdrafts, with these empty files below a full quota.
-pub fn unsupported(directory: &str, names: &[&str]) -> Option<(Cluster, PathBuf)> {
-    let (cluster, mount) =
-        crate::upgrades::released::can_open().then(|| crate::upgrades::released::start("c4d9b22"))?;
-    limit(&cluster, directory, names, 1);
-    Some((cluster, mount))
+/// A mount with a user's certificate. The leader rejects its pages once the overdraft of `/full` is used up.
+pub struct UserMount {
+    point: Mounted,
+    pub cluster: Cluster,
+}
+
+impl UserMount {
+    /// Mounts a cluster in which `/full` has a small quota and these empty files.
+    pub fn up(names: &[&str]) -> Option<UserMount> {
+        let point = Mounted(can_mount().then(MountPoint::new)?);
+        let cluster = Cluster::up(&["--secure", "--datanodes", "3"]);
+        limit(&cluster, "/full", names, BLOCK);
+        cluster.ok(&["chown", "-R", "61000:61000", "/"]);
+        cluster.ok(&["chmod", "-R", "777", "/"]);
+
+        let ca = cluster.dir().join("ca");
+        cluster.ok(&["ca", "user", "anna", "--ca", text(&ca), "--uid", "61000", "--gid", "61000"]);
+        let options = format!("noallow_other,tls={}", text(&ca.join("users/anna")));
+        let log = cluster.dir().join("logs/mount.log");
+        let mut mount =
+            cluster.command(&["mount", "--daemon", "--log-file", text(&log), "-o", &options, text(&point.0)]);
+        let mounted = mount.env_remove("CAIRN_TLS").output().unwrap();
+        assert!(mounted.status.success(), "{mounted:?}");
+        Some(UserMount { point, cluster })
+    }
+
+    pub fn point(&self) -> &Path {
+        &self.point.0
+    }
+
+    pub fn exhaust_overdraft(&self) {
+        exhaust(&self.cluster, "/full");
+    }
 }
 
 fn limit(cluster: &Cluster, directory: &str, names: &[&str], bytes: u64) {
@@ -34,7 +62,8 @@ fn exhaust(cluster: &Cluster, directory: &str) {
     let namenode = status["nodes"].as_array().into_iter().flatten().filter(|node| node["name"] == "nn1");
     let namenodes = namenode.filter_map(|node| node["address"].as_str().map(String::from)).collect();
     let mut config = cairn_engine::Config { namenodes, ..Default::default() };
-    config.machine.tls = over_tls().then(|| Tls::load(&cluster.dir().join("ca/users/client")).unwrap());
+    let certificate = cluster.dir().join("ca/users/client");
+    config.machine.tls = certificate.exists().then(|| Tls::load(&certificate).unwrap());
     let at = |name: &str| fs::NodeRef { inode: ROOT_INODE, path: format!("{directory}/{name}").into() };
     let new = |name: &str| fs::CreateFile { at: Some(at(name)), mode: 0o666, ..Default::default() };
     tokio::runtime::Runtime::new().unwrap().block_on(async {
