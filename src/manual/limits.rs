@@ -3,7 +3,6 @@
 
 use cairn_fuse::limits::{MAX_PENDING_ATIMES, MAX_TRAIL};
 use cairn_proto::limits;
-use cairn_proto::snapshot::MAX_SNAPSHOTS;
 use cairn_transfer::MAX_INLINE_FILE;
 
 /// Returns the text of `docs/limits.md`.
@@ -36,7 +35,6 @@ fn page_of_queues() -> String {
     format!(
         include_str!("queues.md"),
         inline_file = bytes(MAX_INLINE_FILE),
-        snapshots = power_of_two(MAX_SNAPSHOTS),
         message = bytes(limits::MAX_MESSAGE),
         batch_calls = count(limits::MAX_BATCH_CALLS),
         commit_extents = count(limits::MAX_COMMIT_EXTENTS),

@@ -190,15 +190,7 @@ impl Cluster {
             .stderr(Stdio::null())
             .spawn()?;
         let (mounts, checked) = (Vec::new(), BTreeMap::new());
-        let mut cluster = Cluster {
-            settings,
-            directory,
-            janitor,
-            mounts,
-            case: 0,
-            snapshots: 0,
-            checked,
-        };
+        let cluster = Cluster { settings, directory, janitor, mounts, case: 0, snapshots: 0, checked };
         let mut up = cluster.command(&[
             "cluster",
             "up",

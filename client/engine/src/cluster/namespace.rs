@@ -335,12 +335,6 @@ impl Cluster {
         extract!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
     }
 
-    /// As [`Cluster::discard`], but a directory stays, with the error `IsDirectory`.
-    pub async fn discard_file(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::TrashItem> {
-        let ask = fs::MoveToTrash { at: Some(at), no_directory: true };
-        extract!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
-    }
-
     /// Moves an item of the trash back. Returns the item with its new path.
     pub async fn restore(&self, cred: &fs::Cred, ask: fs::RestoreFromTrash) -> Result<fs::TrashItem> {
         extract!(self.mutate(cred, Mutate::RestoreFromTrash(ask)).await?, Outcome::Trash, "restore")

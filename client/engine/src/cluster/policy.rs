@@ -83,11 +83,6 @@ impl Cluster {
         })
     }
 
-    /// Returns the protection of [`Cluster::storage_policy_of_new_file`].
-    pub async fn policy_of_new_file(&self, at: fs::NodeRef) -> Result<Protection> {
-        Ok(self.storage_policy_of_new_file(at).await?.tier.protection)
-    }
-
     /// Returns the policy that a file gets if it is created at this place, also if its directories are created first. A
     /// change by another client may take a second to show.
     pub async fn storage_policy_of_new_file(&self, at: fs::NodeRef) -> Result<Policy> {

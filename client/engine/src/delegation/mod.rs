@@ -249,11 +249,6 @@ impl Delegations {
         self.lock().losses().take_unreported()
     }
 
-    /// Returns the number of losses so far.
-    pub(crate) fn losses(&self) -> u64 {
-        self.lock().losses().count()
-    }
-
     /// Whether this cursor has a loss to report.
     pub(crate) fn is_behind(&self, cursor: &ErrSeqCursor) -> bool {
         cursor.check(&self.lock().losses()).is_some()

@@ -39,11 +39,6 @@ impl ErrSeq {
         self.revoked = self.count + 1;
     }
 
-    /// Returns the number of errors so far.
-    pub(crate) fn count(&self) -> u64 {
-        self.count
-    }
-
     /// Whether the latest error was not reported yet.
     pub(crate) fn has_unreported(&self) -> bool {
         self.count > self.reported

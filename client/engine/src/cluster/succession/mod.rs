@@ -70,28 +70,9 @@ impl Cluster {
         }))
     }
 
-    /// Returns the number of changes in delegated directories so far, and how many of them are applied or lost.
-    pub fn delegated_changes(&self) -> (u64, u64) {
-        let (_, pending, all) = self.client().namespace.delegations.counts();
-        (all, all - pending)
-    }
-
-    /// Whether the end of this process would lose changes of names or of closed files, or the report that some are lost.
-    pub fn has_unsettled_changes(&self) -> bool {
-        let client = self.client();
-        client.namespace.delegations.has_pending()
-            || client.namespace.delegations.has_unreported_error()
-            || client.open_files.dirty().iter().any(|file| self.opened(file.number()).is_none())
-    }
-
     /// Whether a file, open or closed, has writes that are not committed.
     pub fn has_uncommitted_writes(&self, inode: u64) -> bool {
         self.client().open_files.find(inode).is_some_and(|file| file.is_dirty())
-    }
-
-    /// Returns the number of times that this client has lost changes in delegated directories.
-    pub fn losses_of_changes(&self) -> u64 {
-        self.client().namespace.delegations.losses()
     }
 
     /// Returns a loss of writes to a file that is closed by now, which only [`Cluster::flush`] or [`Cluster::close`] can report.

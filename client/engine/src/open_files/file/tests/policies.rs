@@ -29,7 +29,7 @@ async fn small_files_with_different_policies_share_no_chunk() {
         coded.chunk,
         "an overwritten file keeps its policy"
     );
-    let of_new = |path| cluster.policy_of_new_file(at(ROOT_INODE, path));
+    let of_new = |path| cluster.storage_policy_of_new_file(at(ROOT_INODE, path));
     assert_eq!(of_new("d/not/there/yet").await.unwrap().to_string(), "1x");
     assert_eq!(of_new("new").await.unwrap().to_string(), "2x");
     cluster.set_policy(&root(), at(directory, ""), 2, 0).await.unwrap();
