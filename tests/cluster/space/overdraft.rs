@@ -3,6 +3,8 @@
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use cairn_engine::Config;
+use cairn_host::Env;
 use cairn_host::tls::Tls;
 use cairn_proto::{ROOT_INODE, fs};
 use serde_json::Value;
@@ -19,6 +21,7 @@ const MAX_OVERDRAFT: u64 = 4 << 30;
 pub struct UserMount {
     point: Mounted,
     pub cluster: Cluster,
+    config: Config,
 }
 
 impl UserMount {
@@ -38,7 +41,7 @@ impl UserMount {
             cluster.command(&["mount", "--daemon", "--log-file", text(&log), "-o", &options, text(&point.0)]);
         let mounted = mount.env_remove("CAIRN_TLS").output().unwrap();
         assert!(mounted.status.success(), "{mounted:?}");
-        Some(UserMount { point, cluster })
+        Some(UserMount { point, config: config_of(&cluster), cluster })
     }
 
     pub fn point(&self) -> &Path {
@@ -46,7 +49,7 @@ impl UserMount {
     }
 
     pub fn exhaust_overdraft(&self) {
-        exhaust(&self.cluster, "/full");
+        exhaust(self.config.clone(), "/full");
     }
 }
 
@@ -56,14 +59,17 @@ fn limit(cluster: &Cluster, directory: &str, names: &[&str], bytes: u64) {
     cluster.ok(&["quota", "set", directory, "--bytes", &bytes.to_string()]);
 }
 
-/// Uses up the overdraft of a quota of one block.
-fn exhaust(cluster: &Cluster, directory: &str) {
+fn config_of(cluster: &Cluster) -> Config {
     let status: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"])).unwrap();
     let namenode = status["nodes"].as_array().into_iter().flatten().filter(|node| node["name"] == "nn1");
     let namenodes = namenode.filter_map(|node| node["address"].as_str().map(String::from)).collect();
-    let mut config = cairn_engine::Config { namenodes, ..Default::default() };
     let certificate = cluster.dir().join("ca/users/client");
-    config.machine.tls = certificate.exists().then(|| Tls::load(&certificate).unwrap());
+    let machine = Env::secured(certificate.exists().then(|| Tls::load(&certificate).unwrap()));
+    Config { namenodes, machine, ..Default::default() }
+}
+
+/// Uses up the overdraft of a quota of one block. It starts no process, whose `exec` would flush the test's open files.
+fn exhaust(config: Config, directory: &str) {
     let at = |name: &str| fs::NodeRef { inode: ROOT_INODE, path: format!("{directory}/{name}").into() };
     let new = |name: &str| fs::CreateFile { at: Some(at(name)), mode: 0o666, ..Default::default() };
     tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -105,7 +111,7 @@ fn stores_are_kept_after_others_have_used_up_the_overdraft_and_further_holes_are
     let map = |file: &std::fs::File| Mapping::new(file, libc::PROT_READ | libc::PROT_WRITE);
     let mapping = map(changed);
     assert_eq!(mapping.byte(0), Some(0));
-    exhaust(&mounts.cluster, "/full");
+    exhaust(config_of(&mounts.cluster), "/full");
     mapping.store(b'N');
     drop(mapping);
     changed.sync_all().unwrap();

@@ -211,7 +211,7 @@ fn the_stored_cluster_of_6729d0d_opens_whole() {
     let (cluster, point) = open("6729d0d");
     check_6729d0d(&cluster, &point);
     // The features of all releases need no finalized upgrade.
-    cluster.ok(&["quota", "set", "--user", "1000", "--bytes", "1G"]);
+    cluster.ok(&["quota", "set", "--user", "1234", "--bytes", "1G"]);
     cluster.ok(&["policy", "set", "2x", "/tree"]);
 
     finalize(&cluster);

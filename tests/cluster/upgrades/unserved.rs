@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use cairn_proto::limits::{FEATURE_LEVEL, MIN_FEATURE_LEVEL};
 use cairn_proto::version::VERSION;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::support::one_mount::can_mount;
 use crate::support::{Cluster, keep_checking, text};
@@ -102,10 +104,13 @@ fn an_old_mount_loses_no_unsynced_write_when_its_servers_are_upgraded() {
     let mut open = File::create(dir.join("open")).unwrap();
     open.write_all(b"synced,").and_then(|()| open.sync_all()).unwrap();
 
-    // Without datanodes, these writes are sure to be in the mount alone.
-    stop(&cluster, &DATANODES);
+    // Frozen datanodes store none of these writes, but the mount still has their grants.
+    for node in DATANODES {
+        kill(Pid::from_raw(cluster.pid(node) as i32), Signal::SIGSTOP).unwrap();
+    }
     open.write_all(b"unsynced").unwrap();
     (0..20).for_each(|number| fs::write(dir.join(number.to_string()), number.to_string()).unwrap());
+    DATANODES.into_iter().for_each(|node| cluster.kill(node));
     stop(&cluster, &NAMENODES);
     cluster.cluster_verb(&[&["start"], &NAMENODES[..], &DATANODES[..]].concat());
     cluster.wait_for("all upgraded", |status| is_at_work(status) && versions(status) == [VERSION]);
