@@ -5,6 +5,7 @@ use std::fmt;
 use cairn_proto::fs::session_wait::Reason as WaitReason;
 use cairn_proto::fs::{self, Liveness};
 use cairn_proto::units::{size, span};
+use cairn_proto::version::{VERSION, is_served};
 
 use crate::health_code::HealthCode;
 use crate::names;
@@ -108,7 +109,10 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
     for (code, word) in [(HealthCode::DatanodesDead, "dead"), (HealthCode::DatanodesSuspect, "suspect")] {
         let count = concerned(status, code).count() as u64;
         if count > 0 {
-            add(code, format!("{} {word}: {}", counted(count, "datanode"), named(code)));
+            add(
+                code,
+                format!("{} {word}: {}{}", counted(count, "datanode"), named(code), refusal(status, code)),
+            );
         }
     }
     let unreachable = Vec::from_iter(concerned(status, HealthCode::DatanodesUnreachable));
@@ -200,6 +204,15 @@ pub(crate) fn concerned(
             node.failed_dirs > 0 && !has_left && !replaced(status, node)
         }
         _ => false,
+    })
+}
+
+/// Returns a remark if silent datanodes are refused for their version, and otherwise nothing.
+fn refusal(status: &fs::ClusterStatus, code: HealthCode) -> String {
+    let mut versions = concerned(status, code).map(|node| &node.version);
+    let refused = versions.find(|version| !version.is_empty() && !is_served(version));
+    refused.map_or_else(String::new, |version| {
+        format!(" (version {version} is refused; install {VERSION} there)")
     })
 }
 

@@ -10,6 +10,8 @@ use cairn_ops::repair::Repair;
 use cairn_ops::status::apply_backlog_ms;
 use cairn_ops::summary::{Problem, Summary};
 use cairn_ops::upgrade::{Upgrade, namenode_version};
+use cairn_proto::limits::MIN_FEATURE_LEVEL;
+use cairn_proto::version::{MIN_VERSION, VERSION};
 
 pub use cairn_cli::status::{present, printable};
 pub use cairn_ops::health::{counted, judge, liveness_name, usable_datanodes as usable};
@@ -113,7 +115,12 @@ pub fn render(status: &fs::ClusterStatus) -> String {
 
 /// Formats what an upgrade waits for; nothing without one.
 fn upgrade_note(status: &fs::ClusterStatus) -> String {
+    let is_served = status.fs.as_ref().is_none_or(|fs| fs.feature_level >= MIN_FEATURE_LEVEL);
     match Upgrade::of(status) {
+        Upgrade::None | Upgrade::UnderWay { .. } if !is_served => format!(
+            "; version {VERSION} opens no session below level {MIN_FEATURE_LEVEL}: run `cairn admin finalize-upgrade` if all \
+             namenodes have {MIN_VERSION} or later, and otherwise stop the cluster and upgrade it"
+        ),
         Upgrade::None => String::new(),
         Upgrade::UnderWay { level, waiting_for } => {
             let noun = if waiting_for.len() == 1 { "namenode" } else { "namenodes" };

@@ -52,7 +52,7 @@ pub fn check_namenode(reported: u32, cluster: u32) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "it has version {}, and the cluster needs {} or later; install {VERSION} there",
+        "it has version {}, and the cluster needs {} or later; install {VERSION} on all older namenodes and datanodes",
         version::of_level(reported),
         version::of_level(required)
     ))

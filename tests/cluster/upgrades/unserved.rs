@@ -57,6 +57,9 @@ fn one_upgraded_namenode_harms_nothing_and_a_majority_raises_the_level() {
     let cluster = up_by(&old);
     cluster.ok_by(&old, &["mkdir", "/before"]);
     let before = cluster.wait_for("all nodes at work", is_at_work);
+    assert!(
+        String::from_utf8_lossy(&cluster.run(&["status"]).stdout).contains("opens no session below level")
+    );
     let settings = cluster.ok(&["config", "ls", "--json"]);
 
     // Alone, it neither leads nor disturbs the leader, and can be taken back.
@@ -84,6 +87,9 @@ fn one_upgraded_namenode_harms_nothing_and_a_majority_raises_the_level() {
     assert!(!refused.status.success() && printed.contains(&format!("it has {old_version}")), "{printed}");
     wait_for_log(&cluster, &["client", "refused", &old_version]);
     wait_for_log(&cluster, &["datanode", "refused", &old_version]);
+    cluster.wait_for("the cause in the status", |status| {
+        status.to_string().contains(&format!("version {old_version} is refused; install {VERSION}"))
+    });
 
     let others = [&[leader.as_str()], &DATANODES[..]].concat();
     cluster.run(&[&["cluster", "stop", "--dir", text(&cluster.dir())], &others[..]].concat());
@@ -139,7 +145,16 @@ fn a_cluster_of_the_last_release_that_was_never_finalized_is_upgraded_under_load
 
     // This program opens no session there, but can do what leads out of that.
     assert_eq!(cluster.status().unwrap()["feature_level"], MIN_FEATURE_LEVEL - 1);
-    assert!(cluster.fails(&["mkdir", "/refused"]).contains("cairn admin finalize-upgrade"));
+    let file = cluster.scratch("file");
+    fs::write(&file, "refused").unwrap();
+    // With this timeout, a command that took the refusal for an outage would outlast the test.
+    let config = cluster.config_with_timeout(3600);
+    for args in [&["mkdir", "/refused"][..], &["put", text(&file), "/f"], &["dfs", "-put", text(&file), "/f"]]
+    {
+        let refused = cluster.command(args).env("CAIRN_CONFIG", &config).output().unwrap();
+        let printed = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && printed.contains("cairn admin finalize-upgrade"), "{printed}");
+    }
     cluster.ok(&["metadata", "backup", text(&cluster.scratch("backup"))]);
 
     under_load(&point, || {

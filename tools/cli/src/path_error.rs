@@ -129,7 +129,9 @@ fn hadoop_text(error: &Error) -> String {
         _ if error.is_owner_quota() => error.to_string(),
         ErrorCode::NotDirectory => "is not a directory".into(),
         ErrorCode::NotEmpty => "directory is not empty".into(),
-        ErrorCode::Invalid if !error.detail.is_empty() => error.detail.clone(),
+        ErrorCode::Invalid | ErrorCode::UnsupportedVersion if !error.detail.is_empty() => {
+            error.detail.clone()
+        }
         code => code.text().into(),
     }
 }

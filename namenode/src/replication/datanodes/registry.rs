@@ -216,7 +216,13 @@ impl DatanodeRegistry {
     }
 
     /// Notes that a datanode was refused for its version. Returns whether that is new: a service manager keeps restarting it.
-    pub fn note_refusal(&mut self, address: &str) -> bool {
+    pub fn note_refusal(&mut self, address: &str, version: &str) -> bool {
+        // So that the status tells why it is silent.
+        let silent = self.datanodes.values_mut().filter(|entry| entry.version.is_empty());
+        silent
+            .filter(|entry| entry.record.address == address)
+            .for_each(|entry| entry.version = version.into());
+
         self.refused.len() < MAX_REFUSED && self.refused.insert(address.to_owned())
     }
 

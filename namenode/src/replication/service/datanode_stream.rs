@@ -147,7 +147,7 @@ where
     Ok(registration)
 }
 
-/// Refuses a datanode that is too old, before anything is noted of it: so it counts as one that is down. It stops, and leaves
+/// Refuses a datanode that is too old, before it is registered: so it counts as one that is down. It stops, and leaves
 /// its disks as they are.
 fn check_version(shared: &Arc<Shared>, generation: u64, request: &Register) -> Result<(), Error> {
     if version::is_served(&request.version) {
@@ -156,8 +156,10 @@ fn check_version(shared: &Arc<Shared>, generation: u64, request: &Register) -> R
 
     let name = datanode_name(&request.host, &request.address);
     let error = version::refusal(&format!("datanode {name}"), &request.version);
-    let is_new =
-        shared.with(Some(generation), |leader, _| leader.replicas.registry.note_refusal(&request.address));
+    let version = version::of_node(&request.version);
+    let is_new = shared.with(Some(generation), |leader, _| {
+        leader.replicas.registry.note_refusal(&request.address, &version)
+    });
     if is_new == Some(true) {
         tracing::error!(address = request.address, "{}", error.detail);
     }

@@ -24,7 +24,7 @@ async fn a_datanode_before_the_last_release_is_refused_and_leaves_no_record() {
     }
     assert_eq!(cluster.replication.0.read(records::datanodes).unwrap(), []);
 
-    let is_logged_again = |leader: &mut LeaderState, _| leader.replicas.registry.note_refusal("dn1:1");
+    let is_logged_again = |leader: &mut LeaderState, _| leader.replicas.registry.note_refusal("dn1:1", "");
     assert_eq!(cluster.replication.0.with(None, is_logged_again), Some(false));
 
     let released = Register { version: MIN_VERSION.into(), ..register(1) };

@@ -258,7 +258,7 @@ impl State {
         let waiting = std::mem::take(&mut self.waiting);
         let has_failed = |piece: &Piece| match rejected {
             None => false,
-            Some(ErrorCode::NoSpace) => !piece.is_lasting(),
+            Some(ErrorCode::NoSpace | ErrorCode::UnsupportedVersion) => !piece.is_lasting(),
             Some(_) => true,
         };
         let (failed, kept) =
@@ -420,7 +420,11 @@ impl Supervisor {
         }
         context.counters.datanode_error.record(error.clone());
         self.is_full = error.code == ErrorCode::NoSpace;
-        let is_final = error.code.reaction() == RetryAction::Fail && error.code != ErrorCode::SessionExpired;
+        let is_final = match error.code {
+            ErrorCode::SessionExpired => false,
+            ErrorCode::UnsupportedVersion => true,
+            code => code.reaction() == RetryAction::Fail,
+        };
         let mut state = self.lane.state();
         state.dispatch(grants);
         if self.is_full {
